@@ -9,7 +9,7 @@
 //! |---|---|
 //! | 200 | charged, now or by an earlier request |
 //! | 409 | another request is charging this invoice now; `Retry-After` says when to retry |
-//! | 503 | too few nodes reply, or the lock was lost; also with `Retry-After` |
+//! | 503 | no quorum, a lost lock, or an instance that is stopping; also with `Retry-After` |
 //!
 //! `GET /health` shows the nodes, and `GET /metrics` the metrics for Prometheus.
 //!
@@ -21,6 +21,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
@@ -29,7 +30,7 @@ use axum::routing::{get, post};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use redlock_quorum::testing::LocalCluster;
 use redlock_quorum::{Loss, Redlock};
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
@@ -41,6 +42,9 @@ const MAX_WAIT: Duration = Duration::from_millis(100);
 /// How long the service waits for a quorum at startup: slightly longer than the quarantine of new
 /// nodes.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long requests may keep working under their locks after SIGTERM.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Buckets of the duration histograms, in seconds. They range from a local round trip to the
 /// longest wait.
@@ -71,9 +75,9 @@ async fn charge(
     State(service): State<Arc<Service>>,
     Path(number): Path<u64>,
 ) -> Result<String, Refusal> {
-    let invoice = format!("invoice:{number}");
+    let invoice = format!("lock:invoice:{number}");
     let guard = service.redlock.lock(invoice).max_wait(MAX_WAIT).await?;
-    if !is_charged(&*service.payments.lock().await, number)? {
+    if !is_charged(&*service.payments.lock().await, number, guard.fence())? {
         call_bank().await?;
         record_payment(&*service.payments.lock().await, number, guard.fence())?;
     }
@@ -83,9 +87,16 @@ async fn charge(
 
 /// Whether the invoice has been charged. A refused client retries, and another request may have
 /// charged the invoice by then.
-fn is_charged(payments: &Connection, invoice: u64) -> anyhow::Result<bool> {
-    let sql = "SELECT EXISTS (SELECT 1 FROM payment WHERE invoice = ?1)";
-    Ok(payments.query_row(sql, [i64::try_from(invoice)?], |row| row.get(0))?)
+///
+/// The read also stamps the row with the fencing token. From then on, the database refuses an
+/// earlier holder that was paused for longer than its lease.
+fn is_charged(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result<bool> {
+    let sql = "INSERT INTO payment (invoice, fence) VALUES (?1, ?2)
+               ON CONFLICT (invoice) DO UPDATE SET fence = ?2 WHERE fence <= ?2
+               RETURNING is_charged";
+    let row = payments.query_row(sql, (i64::try_from(invoice)?, fence), |row| row.get(0));
+    let refused = || format!("a later request has taken over invoice {invoice}");
+    row.optional()?.with_context(refused)
 }
 
 /// A stand-in for work that must not run twice. The invoice number would be the idempotency key, in
@@ -95,17 +106,20 @@ async fn call_bank() -> anyhow::Result<()> {
     Ok(())
 }
 
-const TABLE: &str = "CREATE TABLE payment (invoice INTEGER PRIMARY KEY, fence INTEGER NOT NULL)";
+const TABLE: &str = "CREATE TABLE payment (
+    invoice INTEGER PRIMARY KEY,
+    fence INTEGER NOT NULL,
+    is_charged BOOLEAN NOT NULL DEFAULT false
+)";
 
-/// Records the payment with its fencing token. Rejects a holder that was paused for longer than its
-/// lease, if a later holder has written meanwhile.
+/// Records the payment, unless a later holder has stamped the row meanwhile.
 fn record_payment(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result<()> {
-    let rows = payments.execute(
-        "INSERT INTO payment VALUES (?1, ?2)
-         ON CONFLICT (invoice) DO UPDATE SET fence = excluded.fence WHERE fence <= excluded.fence",
-        (i64::try_from(invoice)?, fence),
-    )?;
-    anyhow::ensure!(rows == 1, "a later request has charged invoice {invoice}");
+    let sql = "UPDATE payment SET is_charged = true WHERE invoice = ?1 AND fence = ?2";
+    let rows = payments.execute(sql, (i64::try_from(invoice)?, fence))?;
+    anyhow::ensure!(
+        rows == 1,
+        "a later request has taken over invoice {invoice}"
+    );
     Ok(())
 }
 
@@ -139,10 +153,10 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// The health check for a load balancer. An instance without a quorum can do no work, and responds
-/// with 503.
+/// The health check for a load balancer. An instance that drains or has no quorum can do no work,
+/// and responds with 503.
 async fn health(State(service): State<Arc<Service>>) -> (StatusCode, String) {
-    let status = if service.redlock.has_quorum() {
+    let status = if service.redlock.has_quorum() && !service.redlock.is_draining() {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
@@ -186,12 +200,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
                     _ = tokio::signal::ctrl_c() => {}
                     _ = terminate.recv() => {}
                 }
+                // Requests that hold a lock finish their work. All others get status 503.
+                redlock.drain(DRAIN_TIMEOUT).await;
             };
             axum::serve(listener, app)
                 .with_graceful_shutdown(stop)
                 .await?;
-            // Releases the locks of requests that were interrupted.
-            redlock.shutdown().await;
             Ok(())
         }
         Err(_) => run_demo(metrics).await,
@@ -294,7 +308,7 @@ mod tests {
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let service = Service::new(cluster.connect().await, metrics)?;
         assert_eq!(answer(&service).await, StatusCode::OK);
-        cluster.take("invoice:42");
+        cluster.take("lock:invoice:42");
         assert_eq!(answer(&service).await, StatusCode::CONFLICT);
         cluster.cut_off();
         assert_eq!(answer(&service).await, StatusCode::SERVICE_UNAVAILABLE);

@@ -41,7 +41,7 @@ async fn once(
     name: &str,
     job: impl Future<Output = ()>,
 ) -> Result<Outcome, redlock_quorum::Error> {
-    let Some(guard) = redlock.try_lock(format!("cron:{name}")).await? else {
+    let Some(guard) = redlock.try_lock(format!("lock:cron:{name}")).await? else {
         return Ok(Outcome::LeftToAnother);
     };
     // The lease is renewed while the guard lives. If this host crashes, the lease expires with its

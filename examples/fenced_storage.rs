@@ -1,15 +1,19 @@
-//! A store that uses fencing tokens to reject a holder that writes too late.
+//! A store that uses fencing tokens to keep a paused holder from losing an update.
 //!
 //! `cargo run -p redlock-examples --example fenced_storage`
 //!
-//! Two processes lock the same account on three local masters. The first process is paused between
-//! its last validity check and its write, for longer than its lease lasts. The second process
-//! acquires the lock and writes. Then the first process resumes and also writes, too late. The
-//! store has two tables: one checks the fencing token, and the other does not. The exit code is 0
-//! only if the first table refused the late write and the second table accepted it.
+//! Two processes lock the same account on three local masters, and each withdraws 10 from 100. The
+//! first process reads the balance, and is paused for longer than its lease lasts. The second
+//! process acquires the lock and reads. Then the first process resumes and writes, and the second
+//! writes too.
+//!
+//! The store has two tables. In one, a read stamps the row with the token; in the other, only a
+//! write does. The exit code is 0 only if the first table is correct and the second has lost an
+//! update.
 
 use std::env;
 use std::error::Error;
+use std::fmt;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -25,7 +29,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 /// The lock's TTL, which is short to keep the demo short. A crashed holder blocks other clients for
 /// at most one TTL.
 const TTL: Duration = Duration::from_secs(1);
-const ACCOUNT: &str = "account:7";
+const LOCK: &str = "lock:account:7";
 
 /// Without arguments, runs the demo, which starts this program twice more as the two holders. With
 /// arguments, acts as a holder.
@@ -34,8 +38,7 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     match arguments.as_slice() {
         [] => run_demo(),
-        [name, store, nodes @ ..] => runtime.block_on(hold(name, Path::new(store), nodes)),
-        [_] => Err("no arguments are expected".into()),
+        [store, nodes @ ..] => runtime.block_on(withdraw(Path::new(store), nodes)),
     }
 }
 
@@ -44,65 +47,53 @@ fn run_demo() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("store.sqlite");
     let store = Store::create(&path)?;
-    println!(
-        "Three masters are up. {ACCOUNT} is kept in two tables, one of which checks fencing tokens.\n"
-    );
+    println!("Three masters are up. An account of 100 is kept in two tables.\n");
 
-    let mut first = Holder::start("first", &path, &cluster)?;
-    let smaller: i64 = first.read_line()?.parse()?;
-    println!("first:  I hold the lock, with token {smaller}. It is valid; I am about to write.");
+    let mut first = Holder::start(&path, &cluster)?;
+    println!("first:  {}", first.read_line()?);
     first.signal(Signal::STOP)?;
-    println!(
-        "        (It is stopped: SIGSTOP. A long garbage collection or a frozen host would do the same.)"
-    );
+    println!("        (It is stopped by SIGSTOP, as by a frozen host. Its lease expires.)");
 
-    let mut second = Holder::start("second", &path, &cluster)?;
-    println!(
-        "second: I want the lock, and wait until the lease of the first is over, {TTL:?} at most."
-    );
-    let larger: i64 = second.read_line()?.parse()?;
-    println!("second: I hold the lock, with token {larger}, which is larger.");
-    second.send_line("write")?;
-    let on_time = second.read_line()?;
-    println!("second: I write. {on_time}");
-    second.end()?;
+    let mut second = Holder::start(&path, &cluster)?;
+    println!("second: {}", second.read_line()?);
 
     // When the first process resumes, the word "write" is already in its pipe.
     first.send_line("write")?;
     first.signal(Signal::CONT)?;
-    println!("        (The first goes on: SIGCONT. It does not know that time has passed.)");
-    let late = first.read_line()?;
-    println!("first:  I write. {late}");
+    println!("        (The first continues. It does not know that time has passed.)");
+    println!("first:  {}", first.read_line()?);
     first.end()?;
+    second.send_line("write")?;
+    println!("second: {}", second.read_line()?);
+    second.end()?;
 
-    let checked = store.last_writer("checked")?;
-    let unchecked = store.last_writer("unchecked")?;
-    println!("\nThe table with the check says that the last write was by the {checked}: right.");
-    println!("The table without it says {unchecked}: the second's write is lost.");
-    let as_told = smaller < larger && checked == "second" && unchecked == "first";
-    if !as_told {
+    let fenced = store.totals("fenced")?;
+    let flawed = store.totals("flawed")?;
+    println!("\nWhere reads stamp too: {fenced}.");
+    println!("Where only writes stamp: {flawed}.");
+    if !fenced.add_up() || flawed.add_up() {
         return Err("That is NOT how it should have gone.".into());
     }
     Ok(())
 }
 
-/// Acts as a typical service: acquires the lock, checks its validity, and writes with the fencing
-/// token. The demo pauses the process between the check and the write.
-async fn hold(name: &str, store: &Path, nodes: &[String]) -> Result<()> {
+/// Acts as a typical service: acquires the lock, reads the balance, checks the lock, and writes.
+/// The demo pauses the process between the check and the write.
+async fn withdraw(store: &Path, nodes: &[String]) -> Result<()> {
     let store = Store::open(store)?;
     let redlock = Redlock::connect(nodes).await?;
-    let guard = redlock.lock(ACCOUNT).ttl(TTL).await?;
+    let guard = redlock.lock(LOCK).ttl(TTL).await?;
     let token = guard.fence();
-    if guard.is_valid() {
-        println!("{token}");
-        // The demo pauses the process here; in practice a pause can happen anywhere.
-        std::io::stdin().read_line(&mut String::new())?;
-        println!(
-            "{}; {}",
-            store.write_checked(name, token)?,
-            store.write_unchecked(name)?
-        );
-    }
+    let balance = store.read(token)?;
+    let unstamped_balance = store.totals("flawed")?.balance;
+    guard.check()?;
+    println!("I hold the lock, with token {token}, and have read {balance}.");
+    // The demo pauses the process here; in practice a pause can happen anywhere.
+    std::io::stdin().read_line(&mut String::new())?;
+    let verdict = |is_accepted| if is_accepted { "accepted" } else { "REFUSED" };
+    let fenced = verdict(store.write(token, balance - 10)?);
+    let flawed = verdict(store.write_flawed(token, unstamped_balance - 10)?);
+    println!("I write. Where reads stamp too: {fenced}; where only writes stamp: {flawed}.");
     // The lease may have expired by now, which is not an error here.
     let _ = guard.release().await;
     redlock.shutdown().await;
@@ -115,12 +106,12 @@ struct Store(Connection);
 impl Store {
     fn create(path: &Path) -> Result<Self> {
         let store = Self::open(path)?;
-        store.0.execute_batch(&format!(
-                "CREATE TABLE checked (account TEXT PRIMARY KEY, written_by TEXT, token INTEGER NOT NULL);
-                 CREATE TABLE unchecked (account TEXT PRIMARY KEY, written_by TEXT);
-                 INSERT INTO checked VALUES ('{ACCOUNT}', 'nobody', 0);
-                 INSERT INTO unchecked VALUES ('{ACCOUNT}', 'nobody');",
+        for table in ["fenced", "flawed"] {
+            store.0.execute_batch(&format!(
+                "CREATE TABLE {table} (balance INTEGER, withdrawals INTEGER, fence INTEGER NOT NULL);
+                 INSERT INTO {table} VALUES (100, 0, 0);"
             ))?;
+        }
         Ok(store)
     }
 
@@ -130,33 +121,64 @@ impl Store {
         Ok(Self(connection))
     }
 
-    /// Writes with a fencing check. The check and the write are one statement, so that no other
-    /// write can come between them. An equal token is accepted, because a holder may write more
-    /// than once.
-    fn write_checked(&self, name: &str, token: i64) -> Result<&'static str> {
-        let sql =
-            "UPDATE checked SET written_by = ?1, token = ?2 WHERE account = ?3 AND token <= ?2";
-        match self.0.execute(sql, (name, token, ACCOUNT))? {
-            1 => Ok("With the check: accepted"),
-            _ => Ok("With the check: REFUSED, for a larger token was seen"),
-        }
+    /// Reads the balance and stamps the row, in one statement. From then on, the row refuses all
+    /// earlier holders. Fails if a later holder has stamped the row.
+    fn read(&self, token: i64) -> Result<i64> {
+        let sql = "UPDATE fenced SET fence = ?1 WHERE fence <= ?1 RETURNING balance";
+        Ok(self.0.query_row(sql, [token], |row| row.get(0))?)
     }
 
-    fn write_unchecked(&self, name: &str) -> Result<&'static str> {
-        self.0.execute(
-            "UPDATE unchecked SET written_by = ?1 WHERE account = ?2",
-            [name, ACCOUNT],
-        )?;
-        Ok("without: accepted")
+    /// Writes the balance if the stamp is still ours. Returns whether it was.
+    fn write(&self, token: i64, balance: i64) -> Result<bool> {
+        let sql = "UPDATE fenced SET balance = ?2, withdrawals = withdrawals + 1 WHERE fence = ?1";
+        Ok(self.0.execute(sql, [token, balance])? == 1)
     }
 
-    fn last_writer(&self, table: &str) -> Result<String> {
-        let sql = format!("SELECT written_by FROM {table} WHERE account = ?1");
-        Ok(self.0.query_row(&sql, [ACCOUNT], |row| row.get(0))?)
+    /// Do not copy this: without a stamp at the read, the check comes too late.
+    fn write_flawed(&self, token: i64, balance: i64) -> Result<bool> {
+        let sql = "UPDATE flawed SET balance = ?2, withdrawals = withdrawals + 1, fence = ?1
+                   WHERE fence <= ?1";
+        Ok(self.0.execute(sql, [token, balance])? == 1)
+    }
+
+    fn totals(&self, table: &str) -> Result<Totals> {
+        let sql = format!("SELECT balance, withdrawals FROM {table}");
+        let (balance, withdrawals) = self.0.query_row(&sql, [], |row| row.try_into())?;
+        Ok(Totals {
+            balance,
+            withdrawals,
+        })
     }
 }
 
-/// A child process that runs [`hold`]. Dropping this value kills the process if it is still
+/// The balance in a table, and the number of withdrawals that the table has accepted.
+struct Totals {
+    balance: i64,
+    withdrawals: i64,
+}
+
+impl Totals {
+    fn add_up(&self) -> bool {
+        self.balance == 100 - 10 * self.withdrawals
+    }
+}
+
+impl fmt::Display for Totals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = if self.add_up() {
+            "correct"
+        } else {
+            "an update is LOST"
+        };
+        write!(
+            f,
+            "{} accepted, balance {}: {verdict}",
+            self.withdrawals, self.balance
+        )
+    }
+}
+
+/// A child process that runs [`withdraw`]. Dropping this value kills the process if it is still
 /// running.
 struct Holder {
     process: Child,
@@ -165,9 +187,8 @@ struct Holder {
 }
 
 impl Holder {
-    fn start(name: &str, store: &Path, cluster: &LocalCluster) -> Result<Self> {
+    fn start(store: &Path, cluster: &LocalCluster) -> Result<Self> {
         let mut process = Command::new(env::current_exe()?)
-            .arg(name)
             .arg(store)
             .args(cluster.urls())
             .stdin(Stdio::piped())

@@ -47,7 +47,11 @@ struct Candidate {
 impl Candidate {
     /// Campaigns and leads in a loop, until `resign` is notified.
     async fn serve(self) -> Result<(), LockError> {
-        let election = self.redlock.election("reports")?.ttl(TTL).value(self.name);
+        let election = self
+            .redlock
+            .election("lock:reports")?
+            .ttl(TTL)
+            .value(self.name);
         loop {
             // A long wait costs nothing, because candidates wait in a queue and are notified.
             let leadership = tokio::select! {

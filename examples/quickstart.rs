@@ -14,13 +14,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = LocalCluster::start(5)?;
     let redlock = Redlock::connect(cluster.urls()).await?;
 
-    let guard = redlock.lock("invoice:42").await?;
+    let guard = redlock.lock("lock:invoice:42").await?;
     println!("held by {}, {:?} left", guard.token(), guard.remaining());
 
-    let second = redlock.try_lock("invoice:42").await?;
+    let second = redlock.try_lock("lock:invoice:42").await?;
     println!("somebody else gets: {second:?}");
 
-    let waiter = tokio::spawn(redlock.lock("invoice:42"));
+    let waiter = tokio::spawn(redlock.lock("lock:invoice:42"));
     println!("two of five nodes die while the lock is held");
     cluster.kill(0)?;
     cluster.kill(1)?;
@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let started = Instant::now();
     for _ in 0..1000 {
-        redlock.lock("invoice:42").await?.finish().await?;
+        redlock.lock("lock:invoice:42").await?.finish().await?;
     }
     println!(
         "1000 times lock and release with two nodes down: {:?}",

@@ -41,12 +41,16 @@ async fn main() -> Result<()> {
     let [set, one, both] = send_commands(
         &nodes,
         MASTER,
-        ["SET job first NX PX 20000", "WAIT 1 5000", "WAIT 2 500"],
+        [
+            "SET lock:job first NX PX 20000",
+            "WAIT 1 5000",
+            "WAIT 2 500",
+        ],
     )?;
-    println!("first:  SET job first NX PX 20000   {set}");
-    println!("        WAIT 1 5000                 {one}: one replica has the lock");
+    println!("first:  SET lock:job first NX PX 20000   {set}");
+    println!("        WAIT 1 5000                      {one}: one replica has the lock");
     println!(
-        "        WAIT 2 500                  {both}: to ask for both is to have no lock while one is away"
+        "        WAIT 2 500                       {both}: to ask for both is to have no lock while one is away"
     );
 
     nodes.kill(MASTER)?;
@@ -59,11 +63,14 @@ async fn main() -> Result<()> {
 
     // Try redlock-quorum first: the key of the plain `SET` would block it.
     let redlock = Redlock::connect([nodes.url(BEHIND)]).await?;
-    let ours = redlock.try_lock("job").ttl(Duration::from_secs(20)).await;
-    let [plain] = send_commands(&nodes, BEHIND, ["SET job second NX PX 20000"])?;
-    println!("second: SET job second NX PX 20000  {plain}: both hold the lock");
+    let ours = redlock
+        .try_lock("lock:job")
+        .ttl(Duration::from_secs(20))
+        .await;
+    let [plain] = send_commands(&nodes, BEHIND, ["SET lock:job second NX PX 20000"])?;
+    println!("second: SET lock:job second NX PX 20000  {plain}: both hold the lock");
     let refused = ours.err().ok_or("second: redlock-quorum has the lock")?;
-    println!("second: redlock-quorum              {refused}");
+    println!("second: redlock-quorum                   {refused}");
     redlock.shutdown().await;
     if plain != "+OK" {
         return Err("That is NOT how it should have gone.".into());

@@ -83,16 +83,22 @@ fn story(name: &str, parts: &[&str]) -> String {
     story
 }
 
-/// A holder that was stopped for longer than its lease writes late. A store that checks tokens refuses the
-/// late write; a store that does not lets it through. The example itself compares the tokens.
+/// A holder that was stopped for longer than its lease writes between the next holder's read and
+/// its write. Only a store whose reads stamp refuses that write.
 #[test]
 fn a_holder_that_wakes_up_late_is_refused_by_its_token() {
     let parts = [
-        "second: I write. With the check: accepted",
-        "first:  I write. With the check: REFUSED, for a larger token was seen; without: accepted",
-        "The table with the check says that the last write was by the second: right.",
+        "first:  I write. Where reads stamp too: REFUSED; where only writes stamp: accepted.",
+        "Where reads stamp too: 1 accepted, balance 90: correct.",
+        "Where only writes stamp: 2 accepted, balance 90: an update is LOST.",
     ];
     story("fenced_storage", &parts);
+}
+
+/// The example itself checks the instances' exits, the locks, and the vacancies of the leadership.
+#[test]
+fn a_rolling_deploy_loses_no_lock_and_hands_the_leadership_over() {
+    story("rolling_deploy", &["no lock was lost or shared"]);
 }
 
 /// The example itself checks that there is one leader at a time and that terms grow.
@@ -138,8 +144,8 @@ fn a_service_answers_409_to_contention_and_503_to_an_outage() {
 #[test]
 fn waiting_for_replicas_does_not_keep_a_lock_through_a_failover() {
     let parts = [
-        "WAIT 1 5000                 :1",
-        "WAIT 2 500                  :1",
+        "WAIT 1 5000                      :1",
+        "WAIT 2 500                       :1",
         "both hold the lock",
         "it was promoted",
     ];
@@ -165,7 +171,14 @@ fn with_nodes_of_its_own_an_example_is_one_host_of_many() {
     for node in [0, 1] {
         let set = cluster.command(
             node,
-            &["SET", "cron:nightly-report", "another", "NX", "PX", "60000"],
+            &[
+                "SET",
+                "lock:cron:nightly-report",
+                "another",
+                "NX",
+                "PX",
+                "60000",
+            ],
         );
         assert_eq!(set.unwrap().text(), Some("OK"));
     }
