@@ -53,13 +53,13 @@ const IN_FLIGHT_MAX: usize = 1024;
 /// let cluster = InProcessCluster::new();
 /// let redlock = cluster.connect().await;
 ///
-/// cluster.take("invoice:42"); // another client holds the lock
-/// let error = redlock.lock("invoice:42").await.unwrap_err();
+/// cluster.take("lock:invoice:42"); // another client holds the lock
+/// let error = redlock.lock("lock:invoice:42").await.unwrap_err();
 /// assert!(error.is_contended());
 ///
-/// cluster.remove("invoice:42");
-/// let guard = redlock.lock("invoice:42").await?;
-/// cluster.remove("invoice:42"); // the holder loses the lock
+/// cluster.remove("lock:invoice:42");
+/// let guard = redlock.lock("lock:invoice:42").await?;
+/// cluster.remove("lock:invoice:42"); // the holder loses the lock
 /// assert!(matches!(guard.lost().await, Loss::Denied { .. }));
 /// # Ok(())
 /// # }

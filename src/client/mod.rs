@@ -89,7 +89,7 @@ impl Redlock {
     /// use redlock_quorum::Redlock;
     ///
     /// let redlock = Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).await?;
-    /// let guard = redlock.lock("invoice:42").await?;
+    /// let guard = redlock.lock("lock:invoice:42").await?;
     /// // ... the protected work ...
     /// guard.finish().await?;
     /// # Ok(())
@@ -184,7 +184,7 @@ impl Redlock {
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), redlock_quorum::Error> {
     /// use std::time::Duration;
     ///
-    /// let guard = redlock.lock("invoice:42").max_wait(Duration::from_secs(5)).await?;
+    /// let guard = redlock.lock("lock:invoice:42").max_wait(Duration::from_secs(5)).await?;
     /// charge(guard.fence()).await?;
     /// guard.finish().await?; // an error if the lock was lost under the work
     /// # Ok(())
@@ -208,7 +208,7 @@ impl Redlock {
     /// ```no_run
     /// # async fn write_report() {}
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), redlock_quorum::Error> {
-    /// let Some(guard) = redlock.try_lock("nightly-report").await? else {
+    /// let Some(guard) = redlock.try_lock("lock:nightly-report").await? else {
     ///     return Ok(()); // another host writes it
     /// };
     /// write_report().await;
@@ -268,7 +268,9 @@ impl Redlock {
     /// [`key_prefix`](RedlockBuilder::key_prefix).
     ///
     /// The Redis key is the prefix followed by the name. Most other Redlock implementations use the
-    /// same key, so their clients and ours respect each other's locks.
+    /// same key, so their clients and ours respect each other's locks. Choose a key that no data
+    /// has, such as `lock:invoice:42`: deleting the key lets a second holder in. A lock that is
+    /// renamed during a rolling deploy has two holders as well, one under each name.
     ///
     /// # Errors
     ///
@@ -291,7 +293,7 @@ impl Redlock {
     /// ```no_run
     /// # async fn transfer(token: u64) -> Result<(), std::io::Error> { Ok(()) }
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let accounts = redlock.multi(["account:7", "account:3"])?;
+    /// let accounts = redlock.multi(["lock:account:7", "lock:account:3"])?;
     /// accounts.run(async |lease| transfer(lease.fencing_token().get()).await).await?;
     /// # Ok(())
     /// # }

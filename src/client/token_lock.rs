@@ -44,7 +44,7 @@ const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 40;
 ///
 /// let builder = Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]);
 /// let redlock = builder.max_ttl(Duration::from_secs(600)).connect().await?;
-/// let import = redlock.token_lock("import:7")?;
+/// let import = redlock.token_lock("lock:import:7")?;
 /// let taken = import.take("upload", Duration::from_secs(600)).await?;
 /// // Store taken.token. Then, in another process:
 /// import.extend(&taken.token, Duration::from_secs(600)).await?;

@@ -148,7 +148,7 @@ impl Election {
     /// ```no_run
     /// # async fn send_report(_: u64, _: i64) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let election = redlock.election("reports")?.value("10.0.0.7:8080");
+    /// let election = redlock.election("lock:reports")?.value("10.0.0.7:8080");
     /// election
     ///     .lead(async |leadership| -> std::io::Result<()> {
     ///         let mut number = 0; // in here, because it restarts with each leadership
@@ -212,7 +212,7 @@ impl Election {
     ///
     /// ```no_run
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut watch = redlock.election("reports")?.watch();
+    /// let mut watch = redlock.election("lock:reports")?.watch();
     /// loop {
     ///     match watch.changed().await {
     ///         Some(leader) => println!("{} leads in term {}", leader.value(), leader.term()),

@@ -56,9 +56,9 @@ impl Guard {
     }
 
     /// The fencing token: a number larger than the token of every earlier lock on this resource.
-    /// For a lock on several resources, this holds for each of them. The protected resource should
-    /// refuse a token lower than the highest one it has seen. An extension does not change the
-    /// token. 0 when fencing is [off](crate::Fencing::Off).
+    /// For a lock on several resources, this holds for each of them. Stamp the token on the data
+    /// with your first read, as [`FencingToken`] shows. An extension does not change the token. 0
+    /// when fencing is [off](crate::Fencing::Off).
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.held.fencing_token()
@@ -251,7 +251,7 @@ impl Guard {
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # use std::time::Duration;
     /// // Every host tries once an hour, by clocks that differ by less than ten minutes.
-    /// if let Some(guard) = redlock.try_lock("hourly-report").await? {
+    /// if let Some(guard) = redlock.try_lock("lock:hourly-report").await? {
     ///     make_report().await;
     ///     guard.leave(Duration::from_secs(50 * 60)).await?;
     /// }

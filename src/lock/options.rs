@@ -341,7 +341,7 @@ macro_rules! lock_methods {
             /// # async fn charge(token: u64) -> Result<u64, std::io::Error> { Ok(token) }
             /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
             /// let total = redlock
-            ///     .mutex("invoice:42")?
+            ///     .mutex("lock:invoice:42")?
             ///     .run(async |lease| charge(lease.fencing_token().get()).await)
             ///     .await?;
             /// # Ok(())
@@ -378,7 +378,7 @@ macro_rules! lock_methods {
             /// # async fn charge(token: u64) -> Result<u64, std::io::Error> { Ok(token) }
             /// async fn charge_once(redlock: &redlock_quorum::Redlock) -> Result<u64, Error> {
             ///     redlock
-            ///         .mutex("invoice:42")?
+            ///         .mutex("lock:invoice:42")?
             ///         .run_flat(async |lease| Ok(charge(lease.fencing_token().get()).await?))
             ///         .await
             /// }

@@ -65,7 +65,7 @@ impl RwLock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let index = redlock.rwlock("index")?;
+    /// let index = redlock.rwlock("lock:index")?;
     /// let reader = index.read().await?;
     /// // ... read, together with others ...
     /// reader.release().await?;

@@ -71,7 +71,7 @@ impl Semaphore {
     ///
     /// ```no_run
     /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let exports = redlock.semaphore("exports", 3)?;
+    /// let exports = redlock.semaphore("lock:exports", 3)?;
     /// let permit = exports.acquire().await?;
     /// println!("one of at most three, in slot {}", permit.slot());
     /// permit.release().await?;

@@ -22,9 +22,9 @@ one. Use this for a holder that is gone or hangs, when you cannot wait for the T
 
 const EXAMPLES: &str = "\
 Examples:
-  redlock inspect invoice:42
-  redlock break invoice:42
-  redlock break --yes --json invoice:42
+  redlock inspect lock:invoice:42
+  redlock break lock:invoice:42
+  redlock break --yes --json lock:invoice:42
   redlock break --readers index
   redlock break --slot 2 exports";
 

@@ -22,9 +22,9 @@ it: to act on it, take the lock.";
 
 const EXAMPLES: &str = "\
 Examples:
-  redlock inspect invoice:42
-  redlock inspect invoice:42 >/dev/null && echo held
-  redlock inspect --json invoice:42 | jq -r .owner
+  redlock inspect lock:invoice:42
+  redlock inspect lock:invoice:42 >/dev/null && echo held
+  redlock inspect --json lock:invoice:42 | jq -r .owner
   redlock inspect --slots 3 exports";
 
 /// The options of `redlock inspect`. Has no `Debug`, because URLs hold passwords.
