@@ -80,6 +80,7 @@ impl Picture {
     /// description for screen readers.
     #[must_use]
     pub fn end_in_page(self, class: &str, width: f64, height: f64, label: &str) -> String {
+        let label = escaped(label);
         format!(
             "<svg class=\"{class}\" viewBox=\"0 0 {width} {height:.1}\" role=\"img\" aria-label=\"{label}\">\n{}</svg>",
             self.elements
@@ -95,3 +96,6 @@ pub fn tooltip(text: &str) -> String {
     }
     format!("<title>{}</title>", escaped(text))
 }
+
+#[cfg(test)]
+mod tests;

@@ -24,7 +24,7 @@ pub fn mask_passwords(text: &str) -> String {
 }
 
 /// Masks the user and password of each URL.
-fn mask_logins(text: &str) -> String {
+pub fn mask_logins(text: &str) -> String {
     let mut parts = text.split("://");
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {

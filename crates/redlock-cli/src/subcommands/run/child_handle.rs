@@ -10,6 +10,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::unistd::{getpgrp, tcgetpgrp};
+use redlock_console::processes::{Descendants, KILL_TIMEOUT, Reaped, Reaper, read_process};
 use redlock_console::{Failure, clock};
 use redlock_quorum::Guard;
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,15 +18,13 @@ use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::descendants::{Descendants, KILL_TIMEOUT};
 use super::exec_shim;
 use super::guardian::GuardianConfig;
 use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
 use super::platform::{
     GROUP_OUTSIDE_NAMESPACE, is_trusted_peer, own_executable_command, random_socket_name,
-    read_process, remove_socket, socket_address,
+    remove_socket, socket_address,
 };
-use super::reaper::{Reaped, Reaper};
 
 /// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
 pub(super) type EnvVariable = (&'static str, String);

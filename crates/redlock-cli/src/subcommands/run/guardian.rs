@@ -11,6 +11,9 @@ use std::os::unix::net;
 use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
+use redlock_console::processes::{
+    Descendants, KILL_TIMEOUT, POLL_INTERVAL, Reaped, Reaper, adopt_orphans, now,
+};
 use redlock_console::signals::{ALL, ENDING, Signals};
 use redlock_console::{Exit, Failure, clock};
 use rustix::process::{Pid, Signal, getpid, kill_process};
@@ -20,13 +23,10 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::child_handle::TerminationPolicy;
-use super::descendants::{Descendants, KILL_TIMEOUT, POLL_INTERVAL, now};
 use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
 use super::platform::{
-    GROUP_OUTSIDE_NAMESPACE, adopt_orphans, children_of_shell, own_executable_command,
-    socket_address,
+    GROUP_OUTSIDE_NAMESPACE, children_of_shell, own_executable_command, socket_address,
 };
-use super::reaper::{Reaped, Reaper};
 
 /// How long descendants may take to exit by themselves after the command has exited: long enough to
 /// drain a pipe.

@@ -9,16 +9,15 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use redlock_console::output::setting;
+use redlock_console::processes::{adopt_orphans, now};
 use redlock_console::{Exit, Failure};
 use redlock_quorum::{ExtendError, Guard, Loss, Released};
 use rustix::process::Signal;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::child_handle::{Command, EnvVariable};
-use super::descendants::now;
 use super::guardian_protocol::FromGuardian;
 use super::options::{Client, ProcessEvents};
-use super::platform::adopt_orphans;
 use super::terminal_modes::SavedTerminalModes;
 
 /// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is

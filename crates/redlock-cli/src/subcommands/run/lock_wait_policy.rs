@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use redlock_console::processes::now;
 use redlock_quorum::{LockError, Redlock};
 use tokio::time::Instant;
 
-use super::descendants::now;
 use super::locks::{AcquiredLock, LockHandle};
 use super::skip_message::SAME_RUN_DIVISOR;
 

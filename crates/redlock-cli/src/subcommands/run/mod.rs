@@ -2,7 +2,6 @@
 
 mod child_handle;
 pub(crate) mod conflicting_lists;
-mod descendants;
 pub(crate) mod elect;
 pub(crate) mod exec_shim;
 pub(crate) mod guardian;
@@ -15,7 +14,6 @@ mod nested;
 mod options;
 mod outage_notices;
 mod platform;
-mod reaper;
 mod skip_message;
 mod terminal_modes;
 
@@ -94,7 +92,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         began: clock::now(),
         config: common.config_option(),
     };
-    let began = descendants::now();
+    let began = redlock_console::processes::now();
     // With `--conflict-exit-code 0`, the user expects only one host to run the job. The wait must
     // then end before another host's `--hold-at-least` does.
     let job_hold = hold_at_least.filter(|_| skipping.exit == Exit::SUCCESS);

@@ -1,13 +1,13 @@
 //! Detection of a `redlock run` that is nested in another one with the same key, and would
 //! deadlock.
 
+use redlock_console::processes::read_process;
 use redlock_console::{Exit, Failure};
 use redlock_quorum::NodeStatus;
 use serde::{Deserialize, Serialize};
 
 use super::locks::LockKind;
 use super::options::Client;
-use super::platform::read_process;
 
 /// The environment variable that lists, as JSON, the locks of all enclosing `redlock run`
 /// processes.
@@ -124,8 +124,7 @@ fn is_held_by_ancestor(lock: &Lock) -> bool {
             return false;
         };
         if process.parent == lock.pid {
-            return super::platform::read_process(lock.pid)
-                .is_some_and(|parent| parent.started == lock.started);
+            return read_process(lock.pid).is_some_and(|parent| parent.started == lock.started);
         }
         pid = process.parent;
     }

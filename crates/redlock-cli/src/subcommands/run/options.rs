@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redlock_console::processes::Reaper;
 use redlock_console::settings::{NodeArgs, duration};
 use redlock_console::signals::{ALL, Signals};
 use redlock_console::{Exit, Failure, Report};
@@ -10,7 +11,6 @@ use rustix::process::Signal;
 
 use super::child_handle::TerminationPolicy;
 use super::conflicting_lists::{ConflictPolicy, check_not_subset};
-use super::reaper::Reaper;
 
 /// The smallest valid TTL. Used to tell a `--ttl` that is too short from one that is too long.
 const TTL_MIN: Duration = Duration::from_millis(10);

@@ -1,5 +1,4 @@
-//! Platform-specific process and socket handling. On Linux all descendants of a command can be
-//! found; elsewhere only its process group is known.
+//! Platform-specific process and socket handling.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,6 +10,7 @@ use std::process::Command;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use redlock_console::Failure;
+use redlock_console::processes::list_processes;
 use rustix::process::Pid;
 
 /// A process group outside our PID namespace appears to have this id. That happens in sandboxes
@@ -79,49 +79,12 @@ pub(super) fn own_executable_command() -> io::Result<Command> {
     Ok(command)
 }
 
-/// Makes this process a subreaper, so that orphaned descendants become its children. Linux only.
-pub(super) fn adopt_orphans() {
-    #[cfg(target_os = "linux")]
-    // Fails only on kernels before 3.4, where we then miss orphans outside the process group.
-    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
-}
-
 /// Asks the kernel to kill this process when its parent dies. The setting survives `exec`. Linux
 /// only.
 pub(super) fn die_with_parent() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     Ok(())
-}
-
-/// A process, as `/proc` reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Process {
-    pub(super) pid: Pid,
-    pub(super) parent: i32,
-    pub(super) group: i32,
-    /// The start time since boot. Together with the pid, it identifies a process even if pids are
-    /// reused.
-    pub(super) started: u64,
-    pub(super) is_zombie: bool,
-    pub(super) name: String,
-}
-
-/// Returns all visible processes, or none on systems without `/proc`.
-pub(super) fn list_processes() -> Vec<Process> {
-    let Ok(entries) = std::fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    entries
-        .flatten()
-        .filter_map(|entry| read_process(entry.file_name().to_str()?.parse().ok()?))
-        .collect()
-}
-
-pub(super) fn read_process(pid: i32) -> Option<Process> {
-    parse_proc_stat(&String::from_utf8_lossy(
-        &std::fs::read(format!("/proc/{pid}/stat")).ok()?,
-    ))
 }
 
 /// Returns the running children of `pid` if that process is a shell. Returns none for any other
@@ -144,22 +107,6 @@ fn is_shell(command_line: &str) -> bool {
     let program = command_line.split('\0').next().unwrap_or_default();
     let name = program.rsplit('/').next().unwrap_or_default();
     SHELLS.contains(&name)
-}
-
-/// Parses `/proc/PID/stat`. The process name is between the first and the last parenthesis, and may
-/// contain any character.
-fn parse_proc_stat(stat: &str) -> Option<Process> {
-    let (pid, rest) = stat.split_once(" (")?;
-    let (name, rest) = rest.rsplit_once(") ")?;
-    let fields: Vec<&str> = rest.split(' ').collect();
-    Some(Process {
-        pid: Pid::from_raw(pid.parse().ok()?)?,
-        parent: fields.get(1)?.parse().ok()?,
-        group: fields.get(2)?.parse().ok()?,
-        started: fields.get(19)?.parse().ok()?,
-        is_zombie: matches!(*fields.first()?, "Z" | "X"),
-        name: name.to_owned(),
-    })
 }
 
 #[cfg(test)]

@@ -12,28 +12,3 @@ fn a_shell_is_recognized_by_the_program_and_not_by_its_arguments() {
         assert_eq!(is_shell(command_line), expected, "{command_line:?}");
     }
 }
-
-#[test]
-fn a_name_may_hold_what_separates_the_fields() {
-    let fields = "S 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711 0";
-    let process = parse_proc_stat(&format!("42 (a) (b Z 1 2) {fields}")).unwrap();
-    assert_eq!(
-        (process.pid.as_raw_nonzero().get(), process.name.as_str()),
-        (42, "a) (b Z 1 2")
-    );
-    assert_eq!(
-        (
-            process.parent,
-            process.group,
-            process.started,
-            process.is_zombie
-        ),
-        (7, 8, 4711, false)
-    );
-    assert!(
-        parse_proc_stat("42 (gone) Z 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711")
-            .unwrap()
-            .is_zombie
-    );
-    assert_eq!(parse_proc_stat("42 (short) S 7"), None);
-}

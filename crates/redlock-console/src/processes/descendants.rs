@@ -8,17 +8,17 @@ use rustix::process::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::platform::{Process, list_processes};
+use super::{Process, list_processes};
 
 /// The polling interval while processes are being terminated.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a process may take to exit after SIGKILL. If it takes longer, it is stuck in the
 /// kernel, or we lack permission to kill it.
-pub(super) const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+pub const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The set of this process's descendants, except those in `excluded`.
 #[derive(Debug)]
-pub(super) struct Descendants {
+pub struct Descendants {
     /// The command's own process group, if it has one.
     group: Option<Pid>,
     /// Processes that the command has not started. Their descendants are excluded as well.
@@ -26,13 +26,14 @@ pub(super) struct Descendants {
 }
 
 impl Descendants {
-    pub(super) fn new(group: Option<Pid>, excluded: HashSet<Pid>) -> Self {
+    /// Creates the set. `group` is the command's own process group, if it has one.
+    pub fn new(group: Option<Pid>, excluded: HashSet<Pid>) -> Self {
         Self { group, excluded }
     }
 
     /// Returns the current children of this process. It inherits children when a script replaces
     /// itself with `exec redlock run`.
-    pub(super) fn own_children() -> HashSet<Pid> {
+    pub fn own_children() -> HashSet<Pid> {
         let us = getpid().as_raw_nonzero().get();
         list_processes()
             .into_iter()
@@ -68,7 +69,7 @@ impl Descendants {
     }
 
     /// Returns the running descendants, each formatted as `name (pid)`.
-    pub(super) fn running_names(&self) -> Vec<String> {
+    pub fn running_names(&self) -> Vec<String> {
         let name =
             |process: &Process| format!("{} ({})", process.name, process.pid.as_raw_nonzero());
         self.running_processes().iter().map(name).collect()
@@ -77,7 +78,7 @@ impl Descendants {
     /// Sends a signal to all descendants. The process group is signalled in one system call, so
     /// that none of its members can escape by forking. Processes of another user cannot be
     /// signalled, and are skipped.
-    pub(super) fn signal_all(&self, signal: Signal) {
+    pub fn signal_all(&self, signal: Signal) {
         let members = self.running_processes();
         let in_group = |process: &Process| {
             self.group.map(|group| group.as_raw_nonzero().get()) == Some(process.group)
@@ -95,12 +96,13 @@ impl Descendants {
 
     /// Sends SIGTERM to all descendants, and SIGCONT so that stopped ones handle it. Call this only
     /// once: a second call would also terminate the processes that they start in order to clean up.
-    pub(super) fn terminate(&self) {
+    pub fn terminate(&self) {
         self.signal_all(Signal::TERM);
         self.signal_all(Signal::CONT);
     }
 
-    pub(super) fn have_all_exited(&self) -> bool {
+    /// Whether no descendant is running.
+    pub fn have_all_exited(&self) -> bool {
         let is_group_gone = || {
             self.group
                 .is_none_or(|group| test_kill_process_group(group).is_err())
@@ -110,7 +112,7 @@ impl Descendants {
 
     /// Sends SIGTERM, and SIGKILL after `kill_after`, and waits until no descendant is left.
     /// Returns the names of any that could not be killed.
-    pub(super) async fn terminate_and_wait(&self, kill_after: Duration) -> Vec<String> {
+    pub async fn terminate_and_wait(&self, kill_after: Duration) -> Vec<String> {
         self.terminate();
         let kill_at = now() + kill_after;
         loop {
@@ -129,10 +131,11 @@ impl Descendants {
     }
 }
 
+/// Returns the current time, for the timeouts of other processes.
 #[expect(
     clippy::disallowed_methods,
     reason = "how long to wait for other processes is no part of the protocol"
 )]
-pub(super) fn now() -> Instant {
+pub fn now() -> Instant {
     Instant::now()
 }
