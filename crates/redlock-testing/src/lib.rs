@@ -6,7 +6,8 @@
 //!   [`LocalCluster`], [`DockerNodes`] or [`RemoteNodes`].
 //! - [`Linked`] puts a proxy between each client and each node, so that each link can be cut or
 //!   slowed down individually.
-//! - [`ClientFault`]s are faults of client processes.
+//! - [`ClientFault`]s are faults of client processes, and of a [`ClientContainer`].
+//! - A [`Monitor`] streams the commands that a node executes.
 //! - [`history`] checks what the clients of a run recorded: whether two clients ever held the same
 //!   resource, whether fencing tokens grew, and whether holders were notified of losses in time.
 //!
@@ -30,6 +31,7 @@ mod deprecated;
 mod error;
 pub mod history;
 mod links;
+mod monitor;
 mod nemesis;
 mod port;
 mod resp;
@@ -45,9 +47,10 @@ pub use cluster_mode::ClusterMode;
 pub use deprecated::{Builder, Span, Step};
 pub use error::ClusterError;
 pub use links::{Clients, Link, Linked, MAX_CLIENTS};
+pub use monitor::{Monitor, MonitoredCommand};
 pub use nemesis::{
-    ClientFault, ClockStep, DockerNodes, FaultDuration, Nemesis, NemesisError, Nodes, Refusal,
-    RemoteNodes,
+    ClientContainer, ClientFault, ClockStep, DockerNodes, FaultDuration, Nemesis, NemesisError,
+    Nodes, Refusal, RemoteNodes,
 };
 pub use resp::Reply;
 pub use server::{Data, Durability, NodeState};

@@ -72,8 +72,17 @@ pub(super) fn call_node(
     arguments: &[&str],
     limit: Duration,
 ) -> Result<Reply, ClusterError> {
+    connect_and_call(address, login, arguments, limit).map_err(node_error(node, address, limit))
+}
+
+/// Returns a function that maps an IO error to the [`ClusterError`] for `node`.
+pub(super) fn node_error(
+    node: usize,
+    address: SocketAddr,
+    limit: Duration,
+) -> impl Fn(io::Error) -> ClusterError {
     let port = address.port();
-    connect_and_call(address, login, arguments, limit).map_err(|source| {
+    move |source| {
         if source.kind() == io::ErrorKind::TimedOut {
             ClusterError::NoAnswer { node, port, limit }
         } else if source.kind() == io::ErrorKind::InvalidData {
@@ -81,7 +90,7 @@ pub(super) fn call_node(
         } else {
             ClusterError::Unreachable { node, port, source }
         }
-    })
+    }
 }
 
 /// Connects, authenticates, sends one command and reads its reply. No single wait is longer than
@@ -98,12 +107,25 @@ pub(super) fn connect_and_call(
     limit: Duration,
 ) -> io::Result<Reply> {
     let deadline = now() + limit;
+    let stream = connect(address, login, limit)?;
+    send_and_read_reply(&stream, arguments, deadline)
+}
+
+/// Connects and authenticates as [`connect_and_call`] does. Reads of the stream time out after
+/// `limit`.
+pub(super) fn connect(
+    address: SocketAddr,
+    login: &[&str],
+    limit: Duration,
+) -> io::Result<TcpStream> {
+    let deadline = now() + limit;
     let stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_nodelay(true)?;
     if !login.is_empty() {
         send_and_read_reply(&stream, &[&["AUTH"], login].concat(), deadline)?;
     }
-    send_and_read_reply(&stream, arguments, deadline)
+    stream.set_read_timeout(Some(limit))?;
+    Ok(stream)
 }
 
 fn send_and_read_reply(

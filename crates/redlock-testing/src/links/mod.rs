@@ -5,6 +5,7 @@ mod proxy;
 mod relay;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -132,6 +133,14 @@ impl<N: Nodes> Linked<N> {
     #[must_use]
     pub fn urls(&self, client: usize) -> Vec<String> {
         self.urls[client].clone()
+    }
+
+    /// Returns the client whose connection a node sees as coming from `sender`, as in `CLIENT LIST`
+    /// and `MONITOR`. Returns `None` if the connection does not lead through a proxy, or if the
+    /// network translates addresses on the way to the node.
+    #[must_use]
+    pub fn client_at(&self, node: usize, sender: SocketAddr) -> Option<usize> {
+        self.proxies.client_at(node, sender)
     }
 
     /// The nodes behind the proxies.

@@ -1,8 +1,10 @@
 //! The TCP proxies of all links: their listeners, and the thread that serves them.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -29,6 +31,7 @@ pub(super) struct Proxies {
     /// The current address of each node, which may change when the node restarts. `None` while the
     /// node is down, because another server may then have its address.
     nodes: Vec<watch::Sender<Option<SocketAddr>>>,
+    senders: Senders,
     /// Dropping this sender stops the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -41,24 +44,60 @@ struct LinkProxy {
     link: watch::Sender<Link>,
 }
 
+/// The client behind each connection to a node, by the node's index and the connection's local
+/// address. An entry outlives its connection, so that a delayed report can still be attributed. The
+/// range of local ports bounds the map.
+#[derive(Debug, Clone, Default)]
+struct Senders(Arc<Mutex<HashMap<(usize, SocketAddr), usize>>>);
+
+impl Senders {
+    fn lock(&self) -> MutexGuard<'_, HashMap<(usize, SocketAddr), usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The two ends of a link.
+#[derive(Debug, Clone)]
+struct Route {
+    client: usize,
+    node: usize,
+    node_address: watch::Receiver<Option<SocketAddr>>,
+    senders: Senders,
+}
+
+impl Route {
+    /// Opens a connection to the node on behalf of the client.
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let address = *self.node_address.borrow();
+        let address = address.ok_or(io::ErrorKind::ConnectionRefused)?;
+        let server = TcpStream::connect(address).await?;
+        let sender = (self.node, server.local_addr()?);
+        self.senders.lock().insert(sender, self.client);
+        Ok(server)
+    }
+}
+
 impl Proxies {
     pub(super) fn start(nodes: &[SocketAddr], clients: usize) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let nodes = nodes.iter().map(|node| watch::Sender::new(Some(*node)));
         let nodes: Vec<_> = nodes.collect();
         let mut ways = Vec::new();
-        for _ in 0..clients {
+        let senders = Senders::default();
+        for client in 0..clients {
             let mut of_client = Vec::new();
-            for node in &nodes {
+            for (node, node_address) in nodes.iter().enumerate() {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 listener.set_nonblocking(true)?;
                 let address = listener.local_addr()?;
                 let link = watch::Sender::new(Link::Open);
-                runtime.spawn(accept_connections(
-                    listener,
-                    node.subscribe(),
-                    link.subscribe(),
-                ));
+                let route = Route {
+                    client,
+                    node,
+                    node_address: node_address.subscribe(),
+                    senders: senders.clone(),
+                };
+                runtime.spawn(accept_connections(listener, route, link.subscribe()));
                 of_client.push(LinkProxy { address, link });
             }
             ways.push(of_client);
@@ -72,6 +111,7 @@ impl Proxies {
         Ok(Self {
             link_proxies: ways,
             nodes,
+            senders,
             stop: Some(stop),
             thread: Some(thread.spawn(serve)?),
         })
@@ -79,6 +119,10 @@ impl Proxies {
 
     pub(super) fn address(&self, client: usize, node: usize) -> SocketAddr {
         self.link_proxies[client][node].address
+    }
+
+    pub(super) fn client_at(&self, node: usize, sender: SocketAddr) -> Option<usize> {
+        self.senders.lock().get(&(node, sender)).copied()
     }
 
     /// Routes new connections to the node's new address. With `None`, new connections are reset.
@@ -119,11 +163,7 @@ impl Drop for Proxies {
     }
 }
 
-async fn accept_connections(
-    listener: TcpListener,
-    node: watch::Receiver<Option<SocketAddr>>,
-    link: watch::Receiver<Link>,
-) {
+async fn accept_connections(listener: TcpListener, route: Route, link: watch::Receiver<Link>) {
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
         return;
     };
@@ -131,7 +171,12 @@ async fn accept_connections(
         match listener.accept().await {
             Ok((client, peer)) => {
                 let random = Random::new(u64::from(peer.port()) << 32 | number);
-                tokio::spawn(proxy_connection(client, node.clone(), link.clone(), random));
+                tokio::spawn(proxy_connection(
+                    client,
+                    route.clone(),
+                    link.clone(),
+                    random,
+                ));
             }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
@@ -141,12 +186,12 @@ async fn accept_connections(
 /// Proxies one client connection until either side closes it, or the link is reset.
 async fn proxy_connection(
     mut client: TcpStream,
-    node: watch::Receiver<Option<SocketAddr>>,
+    route: Route,
     mut link: watch::Receiver<Link>,
     random: Random,
 ) {
     tokio::select! {
-        _ = relay_both_ways(&mut client, &node, link.clone(), random) => {}
+        _ = relay_both_ways(&mut client, &route, link.clone(), random) => {}
         _ = link.wait_for(|link| *link == Link::Reset) => {}
     }
     reset_on_close(&client);
@@ -154,15 +199,13 @@ async fn proxy_connection(
 
 async fn relay_both_ways(
     client: &mut TcpStream,
-    node: &watch::Receiver<Option<SocketAddr>>,
+    route: &Route,
     mut link: watch::Receiver<Link>,
     random: Random,
 ) -> io::Result<()> {
     // A cut link also holds back the packet that opens the connection.
     wait_while_cut(&mut link).await;
-    let address = *node.borrow();
-    let address = address.ok_or(io::ErrorKind::ConnectionRefused)?;
-    let mut server = TcpStream::connect(address).await?;
+    let mut server = route.connect().await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (from_client, to_client) = client.split();

@@ -1,8 +1,6 @@
 //! Fault injection for nodes that run in Docker containers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,6 +10,9 @@ use super::super::error::ClusterError;
 use super::super::resp::{self, Reply};
 use super::super::server::Data;
 use super::super::wait::poll_with_timeout;
+use super::docker::{
+    inspect, names_with_labels, run_docker, run_docker_with_plain_error, start_if_stopped,
+};
 use super::memory::SavedMemoryLimits;
 use super::{
     COMMAND_TIMEOUT, DEFAULT_PORT, Nemesis, NemesisError, Nodes, Refusal, ensure_supported,
@@ -24,7 +25,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of one readiness check of a starting server.
 const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Advice that is added to the error if a container is missing or not running.
-const HINT: &str = "`make docker-up` in a checkout of redlock-quorum starts five";
+const HINT: &str = "`make docker-up` in a checkout of redlock-quorum starts five, and repairs them";
 /// Name prefix of the temporary container that empties the volume of a stopped node.
 const WIPER_NAME_PREFIX: &str = "redlock-wiper";
 
@@ -129,20 +130,18 @@ impl DockerNodes {
     ///
     /// [`ClusterError::Docker`] if Docker fails, or if the project has no such container.
     pub fn names_in_project(project: &str) -> Result<Vec<String>, ClusterError> {
-        let filter = format!("label=com.docker.compose.project={project}");
-        let found = run_docker(&["ps", "--all", "--filter", &filter, "--format", "{{.Names}}"])?;
+        let label = format!("com.docker.compose.project={project}");
         let mut names = Vec::new();
-        for name in found.lines() {
-            if command_line_and_env(name)?
+        for name in names_with_labels(&[&label])? {
+            if command_line_and_env(&name)?
                 .iter()
                 .any(|word| word.ends_with("redis-server") || word.ends_with("valkey-server"))
             {
-                names.push(name.to_owned());
+                names.push(name);
             }
         }
-        names.sort_unstable();
         if names.is_empty() {
-            let command = format!("docker ps --filter {filter}");
+            let command = format!("docker ps --filter label={label}");
             let detail = "there is no container with a redis-server or valkey-server on its command line; name them \
                           one by one";
             return Err(ClusterError::Docker {
@@ -352,15 +351,7 @@ impl Container {
         name: String,
         password: Option<&str>,
     ) -> Result<Self, ClusterError> {
-        let wanted = "{{.State.Status}} {{.HostConfig.AutoRemove}}";
-        let inspect = ["inspect", "--type", "container", "--format", wanted, &name];
-        let state = run_docker(&inspect)?;
-        let mut state = state.split_whitespace();
-        match state.next().unwrap_or_default() {
-            "paused" => drop(run_docker(&["unpause", &name])?),
-            "exited" | "created" => drop(run_docker(&["start", &name])?),
-            _ => {}
-        }
+        start_if_stopped(&name)?;
         let words = command_line_and_env(&name)?;
         let (port, has_tls) = server_port_and_tls(&words);
         let configured = option_or_env(&words, "--requirepass", "REDIS_PASSWORD=");
@@ -369,7 +360,7 @@ impl Container {
             port,
             has_tls,
             password,
-            is_removed_on_exit: state.next() == Some("true"),
+            is_removed_on_exit: inspect(&name, "{{.HostConfig.AutoRemove}}")?.trim() == "true",
             ..Self::inspect(name)?
         })
     }
@@ -382,7 +373,7 @@ impl Container {
         let wiper = format!("{WIPER_NAME_PREFIX}-{}", self.name);
         // Run the wiper (the temporary server that empties the volume) as the node's user, so that
         // the node can write to the files that the wiper leaves behind.
-        let user = run_docker(&["inspect", "--format", "{{.Config.User}}", &self.name])?;
+        let user = inspect(&self.name, "{{.Config.User}}")?;
         run_docker(&[
             "run",
             "--detach",
@@ -438,7 +429,7 @@ fn parse_inspect_output(found: &str) -> Option<(&str, &str, IpAddr)> {
 fn command_line_and_env(name: &str) -> Result<Vec<String>, ClusterError> {
     const WANTED: &str =
         "{{.Path}}{{range .Args}}\n{{.}}{{end}}\n=environment={{range .Config.Env}}\n{{.}}{{end}}";
-    let output = run_docker(&["inspect", "--type", "container", "--format", WANTED, name])?;
+    let output = inspect(name, WANTED)?;
     let (command, environment) = output
         .split_once("\n=environment=")
         .unwrap_or((&output, ""));
@@ -483,30 +474,6 @@ fn option_or_env(words: &[String], option: &str, variable: &str) -> Option<Strin
     let set = || words.iter().find_map(|word| word.strip_prefix(variable));
     let value = given.or_else(set).filter(|value| !value.is_empty());
     value.map(str::to_owned)
-}
-
-/// Runs a `docker` command to completion, and returns its stdout.
-fn run_docker(arguments: &[&str]) -> Result<String, ClusterError> {
-    run_docker_with_plain_error(arguments).map_err(|detail| ClusterError::Docker {
-        command: format!("docker {}", arguments.join(" ")),
-        detail,
-    })
-}
-
-/// Like [`run_docker`], but the error is only Docker's message.
-fn run_docker_with_plain_error(arguments: &[&str]) -> Result<String, String> {
-    let output = Command::new("docker")
-        .args(arguments)
-        // Use a separate process group: Ctrl-C would otherwise kill the command, and leave its
-        // effect unknown.
-        .process_group(0)
-        .stdin(Stdio::null())
-        .output();
-    let output = output.map_err(|error| error.to_string())?;
-    if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

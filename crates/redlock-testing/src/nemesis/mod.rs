@@ -1,6 +1,8 @@
 //! Fault injection: the kinds of faults, the kinds of nodes that support them, and how each fault
 //! is healed.
 
+mod client_container;
+mod docker;
 mod docker_nodes;
 mod error;
 mod local_nodes;
@@ -11,6 +13,7 @@ mod remote_nodes;
 use std::fmt;
 use std::time::Duration;
 
+pub use client_container::ClientContainer;
 pub use docker_nodes::DockerNodes;
 pub use error::{NemesisError, Refusal};
 pub(super) use memory::SavedMemoryLimits;

@@ -7,6 +7,7 @@ use url::Url;
 
 use super::super::error::ClusterError;
 use super::super::links::link_fault_of;
+use super::super::monitor::Monitor;
 use super::super::resp::{self, Reply};
 use super::{
     COMMAND_TIMEOUT, DEFAULT_PORT, Nemesis, NemesisError, Nodes, Refusal, ensure_supported,
@@ -62,6 +63,45 @@ impl RemoteNodes {
         Self {
             login: login.map(str::to_owned).collect(),
             ..self
+        }
+    }
+
+    /// Starts to stream the commands that a node executes. The user needs the permission for
+    /// `MONITOR`, which slows a busy server down.
+    ///
+    /// # Errors
+    ///
+    /// [`ClusterError::Refused`] if the node refuses `MONITOR`; otherwise as [`Nodes::ask`].
+    ///
+    /// # Panics
+    ///
+    /// If the node index is out of range.
+    pub fn monitor(&self, node: usize) -> Result<Monitor, ClusterError> {
+        let address = resolve_url(self.urls[node].as_str())?;
+        let login = self.login_of(node);
+        let login: Vec<&str> = login.iter().map(String::as_str).collect();
+        resp::connect(address, &login, COMMAND_TIMEOUT)
+            .and_then(Monitor::start)
+            .map_err(resp::node_error(node, address, COMMAND_TIMEOUT))?
+            .map_err(|text| ClusterError::Refused {
+                node,
+                command: "MONITOR".to_owned(),
+                text,
+            })
+    }
+
+    /// Returns the arguments of `AUTH` for a node.
+    fn login_of(&self, node: usize) -> Vec<String> {
+        let url = &self.urls[node];
+        let decode = |text: &str| {
+            percent_encoding::percent_decode_str(text)
+                .decode_utf8_lossy()
+                .into_owned()
+        };
+        match (url.username(), url.password()) {
+            (_, None) => self.login.clone(),
+            ("", Some(password)) => vec![decode(password)],
+            (user, Some(password)) => vec![decode(user), decode(password)],
         }
     }
 }
@@ -139,18 +179,8 @@ impl Nodes for RemoteNodes {
     }
 
     fn ask(&self, node: usize, arguments: &[&str]) -> Result<Reply, ClusterError> {
-        let url = &self.urls[node];
-        let address = resolve_url(url.as_str())?;
-        let decode = |text: &str| {
-            percent_encoding::percent_decode_str(text)
-                .decode_utf8_lossy()
-                .into_owned()
-        };
-        let login: Vec<String> = match (url.username(), url.password()) {
-            (_, None) => self.login.clone(),
-            ("", Some(password)) => vec![decode(password)],
-            (user, Some(password)) => vec![decode(user), decode(password)],
-        };
+        let address = resolve_url(self.urls[node].as_str())?;
+        let login = self.login_of(node);
         let login: Vec<&str> = login.iter().map(String::as_str).collect();
         resp::call_node(node, address, &login, arguments, COMMAND_TIMEOUT)
     }

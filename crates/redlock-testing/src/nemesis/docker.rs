@@ -1,0 +1,59 @@
+//! Calls of the `docker` command.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+
+use super::super::error::ClusterError;
+
+/// Returns the output of a `docker inspect` template for a container.
+pub(super) fn inspect(name: &str, template: &str) -> Result<String, ClusterError> {
+    let arguments = ["inspect", "--type", "container", "--format", template, name];
+    run_docker_with_plain_error(&arguments).map_err(|detail| ClusterError::Docker {
+        command: format!("docker inspect {name}"),
+        detail,
+    })
+}
+
+/// Returns the sorted names of all containers that have these labels, each given as `NAME=VALUE`.
+pub(super) fn names_with_labels(labels: &[&str]) -> Result<Vec<String>, ClusterError> {
+    let filters = labels.iter().map(|label| format!("--filter=label={label}"));
+    let filters: Vec<String> = filters.collect();
+    let mut arguments = vec!["ps", "--all", "--format", "{{.Names}}"];
+    arguments.extend(filters.iter().map(String::as_str));
+    let mut names: Vec<String> = run_docker(&arguments)?.lines().map(String::from).collect();
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Resumes a paused container, and starts a stopped one.
+pub(super) fn start_if_stopped(name: &str) -> Result<(), ClusterError> {
+    match inspect(name, "{{.State.Status}}")?.trim() {
+        "paused" => run_docker(&["unpause", name]).map(drop),
+        "exited" | "created" => run_docker(&["start", name]).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Runs a `docker` command to completion, and returns its stdout.
+pub(super) fn run_docker(arguments: &[&str]) -> Result<String, ClusterError> {
+    run_docker_with_plain_error(arguments).map_err(|detail| ClusterError::Docker {
+        command: format!("docker {}", arguments.join(" ")),
+        detail,
+    })
+}
+
+/// Like [`run_docker`], but the error is only Docker's message.
+pub(super) fn run_docker_with_plain_error(arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new("docker")
+        .args(arguments)
+        // Use a separate process group: Ctrl-C would otherwise kill the command, and leave its
+        // effect unknown.
+        .process_group(0)
+        .stdin(Stdio::null())
+        .output();
+    let output = output.map_err(|error| error.to_string())?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
