@@ -5,6 +5,7 @@
 //! | `mod` | the builder, with a method for every option |
 //! | `registry` | all settings by name, and how each is set and shown; start there to add a setting |
 //! | `sources` | files, environment variables and flags, which set settings by name |
+//! | `suggestions` | the settings that an unknown name may stand for |
 //! | `deserialize` | serde support, to embed the settings in a service's own configuration |
 //! | `nodes`, `node_url` | one node's options, its URL, and the rules for the whole list |
 //! | `credentials`, `tls`, `secret_files` | passwords, certificates and keys, and the files that contain them |
@@ -24,6 +25,8 @@ mod secret_files;
 mod settings;
 #[cfg(feature = "config")]
 mod sources;
+#[cfg(feature = "config")]
+mod suggestions;
 #[cfg(feature = "tls")]
 mod tls;
 

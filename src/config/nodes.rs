@@ -312,7 +312,7 @@ pub(super) fn current_quorum(nodes: usize, size: QuorumSize) -> Result<Quorum, S
 
 /// Converts the name of a per-node setting into the name of the setting for all nodes:
 /// `nodes.username` becomes `username`.
-pub(super) fn common_setting_name(own: &'static str) -> &'static str {
+pub(super) fn common_setting_name(own: &str) -> &str {
     own.trim_start_matches("nodes.")
 }
 

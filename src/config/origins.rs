@@ -38,6 +38,11 @@ impl SettingOrigins {
     }
 
     #[cfg(feature = "config")]
+    pub(super) fn remove(&mut self, setting: &str) {
+        self.0.remove(base_setting_name(setting));
+    }
+
+    #[cfg(feature = "config")]
     pub(super) fn is_set_explicitly(&self, setting: &str) -> bool {
         self.0
             .get(base_setting_name(setting))

@@ -11,11 +11,12 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tracing::warn;
 
-use super::nodes::common_setting_name;
+use super::nodes::{ConnectOptions, common_setting_name};
 use super::origins::base_setting_name;
 use super::registry::{Setting, VARIABLE_PREFIX};
 use super::secret_files::{ReloadableFile, SECRET_BYTES_MAX, read_text, strip_trailing_newline};
 use super::settings::QUOTED_CHARS_MAX;
+use super::suggestions::{closest_name, related_names};
 use super::{NodeOptions, Password, RedlockBuilder, ensure_in_range};
 use crate::error::{SettingOrigin, SettingsError};
 use crate::types::Secret;
@@ -23,13 +24,16 @@ use crate::types::Secret;
 /// Variables that begin with `REDLOCK_` but are not settings:
 /// - the path of the CLI's settings file;
 /// - the variables that `redlock run` sets for its command;
+/// - the variables that `redlock chaos` sets for a service and for the commands of a scenario;
 /// - the variables of this project's Docker nodes and tests.
-const NON_SETTING_VARIABLES: [&str; 10] = [
+const NON_SETTING_VARIABLES: [&str; 12] = [
     "REDLOCK_CONFIG",
     "REDLOCK_RESOURCE",
     "REDLOCK_FENCING_TOKEN",
     "REDLOCK_HELD",
     "REDLOCK_SLOT",
+    "REDLOCK_INSTANCE",
+    "REDLOCK_VICTIM",
     "REDLOCK_NODE_IMAGE",
     "REDLOCK_NODE_NET",
     "REDLOCK_NODE_PORTS",
@@ -55,8 +59,9 @@ impl RedlockBuilder {
     ///
     /// Any other variable that begins with `REDLOCK_` is an error if its name resembles that of a
     /// setting; otherwise it is ignored, with a warning in the log. There is no warning about
-    /// `REDLOCK_CONFIG`, the variables that `redlock run` sets for its command, those of this
-    /// project's Docker nodes and tests, and those that Kubernetes adds for services.
+    /// `REDLOCK_CONFIG`, the variables that `redlock run` and `redlock chaos` set for their
+    /// commands, those of this project's Docker nodes and tests, and those that Kubernetes adds for
+    /// services.
     pub fn environment(self) -> Self {
         self.environment_with_prefix(VARIABLE_PREFIX)
     }
@@ -124,7 +129,9 @@ impl RedlockBuilder {
             });
         } else {
             // The variable may be meant for a later version or for another program.
-            warn!("the environment variable {variable} is no setting, and is ignored");
+            let related = related_settings(&name, |one| one.variable_with_prefix(prefix));
+            let hint = related.map_or_else(String::new, |one| format!("; did you mean {one}?"));
+            warn!("the environment variable {variable} is no setting, and is ignored{hint}");
         }
         None
     }
@@ -140,6 +147,20 @@ impl RedlockBuilder {
             None => self
                 .errors
                 .push(unknown_setting_error(setting).with_origin(&origin)),
+        }
+        self
+    }
+
+    /// Discards the logins and TLS settings that have been given for all nodes, with their errors.
+    /// `redlock chaos` uses this to try the other settings on its own nodes.
+    #[doc(hidden)]
+    pub fn without_login_and_tls(mut self) -> Self {
+        self.common = ConnectOptions::default();
+        for (name, _) in Setting::per_node_settings() {
+            let name = common_setting_name(name);
+            self.origins.remove(name);
+            self.errors
+                .retain(|error| common_setting_name(error.setting()) != name);
         }
         self
     }
@@ -195,7 +216,9 @@ fn is_kubernetes_service_variable(variable: &str) -> bool {
 }
 
 fn unknown_setting_error(name: &str) -> SettingsError {
-    let nearest = closest_setting(name).map(|setting| setting.name().to_owned());
+    let own_name = |setting: &Setting| setting.name().to_owned();
+    let nearest = closest_setting(name).map(own_name);
+    let nearest = nearest.or_else(|| related_settings(name, own_name));
     SettingsError::Unknown {
         name: name.to_owned(),
         nearest: misplaced_setting_hint(name).or(nearest),
@@ -209,22 +232,17 @@ fn misplaced_setting_hint(name: &str) -> Option<String> {
     Setting::find_by_name(own).map(|_| format!("{own}, before the line of [{table}]"))
 }
 
+/// Returns the setting of which `name` is probably a misspelling.
 fn closest_setting(name: &str) -> Option<&'static Setting> {
     closest_name(name, Setting::all().map(Setting::name)).and_then(Setting::find_by_name)
 }
 
-/// Returns the known name that was probably meant: the closest one, if at most a third of its
-/// letters differ.
-fn closest_name(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    // Skip long names: they resemble no known name, and the comparison takes quadratic time.
-    const COMPARED_BYTES_MAX: usize = 64;
-    if name.len() > COMPARED_BYTES_MAX {
-        return None;
-    }
-    let name = name.to_ascii_lowercase();
-    let known = known.map(|known| (strsim::damerau_levenshtein(&name, known), known));
-    let (distance, nearest) = known.min_by_key(|(distance, _)| *distance)?;
-    (distance <= nearest.len().div_ceil(3)).then_some(nearest)
+/// Lists the settings that `name` may stand for. `format` writes the name of one setting.
+fn related_settings(name: &str, format: impl Fn(&Setting) -> String) -> Option<String> {
+    let related = related_names(name, Setting::all().map(Setting::name));
+    let related = related.into_iter().filter_map(Setting::find_by_name);
+    let names: Vec<String> = related.map(format).collect();
+    (!names.is_empty()).then(|| names.join(" or "))
 }
 
 /// Returns an error if one source supplies a password in two ways, such as `password` and
