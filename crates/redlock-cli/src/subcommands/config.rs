@@ -10,6 +10,8 @@ use redlock_console::{Exit, Failure};
 use redlock_quorum::{Setting, SettingOrigin, Settings, SettingsError};
 use serde_json::{Value, json};
 
+use super::tune;
+
 /// Maximum width of the value column. Longer values do not widen the column, because that would
 /// push the origins off the screen.
 const ALIGNED_CHARS: usize = 32;
@@ -51,7 +53,7 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Find all mistakes at once, each with its line and column.
+    /// Find all mistakes at once, each with its line and column, and warn of values that are unsafe on any nodes.
     #[command(after_long_help = after_help(CHECK_EXAMPLES))]
     Check(CheckArgs),
     /// Show every setting with its value and the value's origin, and what the settings mean together.
@@ -70,7 +72,7 @@ struct CheckArgs {
     file: Option<PathBuf>,
     #[command(flatten)]
     nodes: NodeArgs,
-    /// Print one JSON object instead, with the list `mistakes`.
+    /// Print one JSON object instead, with the lists `mistakes` and `warnings`.
     #[arg(long)]
     json: bool,
 }
@@ -106,7 +108,8 @@ fn check_settings(args: CheckArgs) -> Result<Exit, Failure> {
             Exit::CONFIGURATION
         };
         let mistakes: Vec<_> = mistakes.iter().map(error_as_json).collect();
-        output::print_json(&json!({ "mistakes": mistakes }))?;
+        let warnings = result.as_ref().map(warnings).unwrap_or_default();
+        output::print_json(&json!({ "mistakes": mistakes, "warnings": warnings }))?;
         return Ok(exit);
     }
     let settings = result.map_err(Failure::Settings)?;
@@ -165,7 +168,7 @@ fn as_json(settings: &Settings) -> Value {
             "outage_after_crash_ms": millis(settings.outage_after_crash(settings.ttl())),
             "outage_after_crash_at_max_ttl_ms": millis(settings.outage_after_crash(settings.max_ttl())),
             "quarantine_ms": millis(settings.quarantine()),
-            "warnings": settings.warnings(),
+            "warnings": warnings(settings),
         },
     })
 }
@@ -228,10 +231,14 @@ fn format_aligned_rows(rows: &[(&str, String, &SettingOrigin)], medium: Medium) 
     text
 }
 
+fn warnings(settings: &Settings) -> Vec<String> {
+    [settings.warnings(), tune::warnings(settings)].concat()
+}
+
 fn format_warnings(indent: &str, settings: &Settings, medium: Medium) -> String {
     let mut text = String::new();
-    for warning in settings.warnings() {
-        let message = medium.paragraph("warning", Tone::Doubtful, &warning.to_string());
+    for warning in warnings(settings) {
+        let message = medium.paragraph("warning", Tone::Doubtful, &warning);
         let _ = writeln!(text, "{indent}{message}");
     }
     text

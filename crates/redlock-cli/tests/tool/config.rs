@@ -33,6 +33,23 @@ fn all_mistakes_are_told_at_once_each_with_its_place() {
 }
 
 #[test]
+fn values_that_are_wrong_on_any_nodes_get_a_warning() {
+    let nodes = "nodes = [\"redis://a\", \"redis://b\", \"redis://c\"]\n";
+    let result = config(nodes, "check r.toml --json").json(0);
+    assert_eq!(result["warnings"], json!([]));
+    for (setting, warning) in [
+        ("clock_drift_factor=0", "clock_drift_factor: 0 …use 0.01"),
+        ("clock_drift_floor=0ms", "clock_drift_floor: 0s …use 2ms"),
+        ("ttl=300ms", "ttl: a lease of 300ms …"),
+        ("node_timeout=9s", "ttl: …node_timeout = 9s…"),
+        ("quorum=3", "quorum: …use 2"),
+    ] {
+        let ended = config(nodes, &format!("check r.toml --set {setting}"));
+        ended.prints(0, &format!("no mistakes…\nwarning: {warning}\n"));
+    }
+}
+
+#[test]
 fn settings_are_shown_with_their_places_and_what_they_mean() {
     let settings = "nodes = [\"redis://a\", \"redis+sentinel://s1,s2,s3/b\", \"redis://10.0.0.3\"]\n\
                     password = \"secret\"\nttl = \"5s\"\ndangerous_no_restart_guard = true\nowner = \"the-billing\"\n";

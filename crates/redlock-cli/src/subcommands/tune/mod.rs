@@ -5,6 +5,7 @@ mod proposals;
 mod result;
 pub(crate) mod rules;
 mod settings_writer;
+mod warnings;
 
 use std::cell::RefCell;
 use std::fs;
@@ -12,12 +13,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use redlock_console::output::Format;
-use redlock_console::settings::{NodeArgs, after_help, checked, duration_of, value_of};
+use redlock_console::settings::{NodeArgs, after_help, checked, duration_of};
 use redlock_console::{Exit, Failure, Report};
 use redlock_quorum::{Redlock, SettingOrigin};
 
 use plot::Plot;
-use proposals::Proposal;
+use proposals::{Proposal, duration_setting};
+pub(crate) use warnings::warnings;
 
 use crate::node_report::{self, SurveyedNode};
 use crate::progress;
@@ -40,7 +42,8 @@ Run this where your clients run, because they use the same network. The command 
 key of its own, and how fast the clocks run. The result has each setting in use with a proposal, the reason and the cost, \
 and what each possible quorum would mean. A setting is kept unless it is unsafe or wasteful.
 
-A short measurement does not show rare delays. Measure for longer, and while the nodes are busy, before you rely on it.";
+The slowest few votes are left out, so that one pause changes no proposal. A short measurement therefore does not show \
+rare delays. Measure for longer, and while the nodes are busy, before you rely on it.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -95,8 +98,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if let Some(path) = &write {
         settings_writer::check_writable_toml(path)?;
     }
-    let in_use = value_of(&settings, "connect_timeout");
-    let in_use = humantime::parse_duration(&in_use).unwrap_or_default();
+    let in_use = duration_setting(&settings, "connect_timeout");
     let patient = builder
         .clone()
         .connect_timeout(in_use.max(CONNECT_TIMEOUT_MIN));

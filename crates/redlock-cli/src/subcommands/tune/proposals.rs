@@ -8,12 +8,8 @@ use redlock_console::output::{setting, short};
 use redlock_console::settings::value_of;
 use redlock_quorum::{Persistence, SettingOrigin, Settings};
 
-use super::rules::{self, RestartEffect, Verdict};
+use super::rules::{self, ROUND_TRIPS_IN_TTL, RestartEffect, Verdict};
 use crate::node_report::SurveyedNode;
-
-/// The latency percentile on which proposals are based. The output describes this latency as what a
-/// vote takes "at times".
-pub(super) const TAIL_PERCENTILE: usize = 99;
 
 /// The recommendation for one setting.
 #[derive(Clone, Debug)]
@@ -49,14 +45,23 @@ impl Proposal {
 /// Returns a proposal for each setting that the measurements can assess, or `None` if fewer than a
 /// quorum of nodes replied.
 pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec<Proposal>> {
-    let mut votes: Vec<_> = nodes
+    let mut medians: Vec<_> = nodes
         .iter()
-        .filter_map(|node| Some((node.vote_latency(TAIL_PERCENTILE)?, &*node.name)))
+        .filter_map(|one| one.vote_latency(50))
         .collect();
-    votes.sort_unstable();
-    let (of_quorum, _) = *votes.get(settings.quorum().saturating_sub(1))?;
-    let (slowest, slowest_node) = *votes.last()?;
-    let vote = format!("a vote of {slowest_node} takes {} at times", short(slowest));
+    medians.sort_unstable();
+    let of_quorum = *medians.get(settings.quorum().saturating_sub(1))?;
+    let (slowest, node) = nodes
+        .iter()
+        .filter_map(|node| Some((rules::tail_latency(node.vote_latency_samples())?, node)))
+        .max_by_key(|(latency, _)| *latency)?;
+    let votes = node.vote_latency_samples().len();
+    let vote = format!(
+        "a vote of {} takes up to {} ({votes} votes, without the slowest {})",
+        node.name,
+        short(slowest),
+        rules::outliers_among(votes),
+    );
     let forgetful = non_durable_nodes(settings, nodes);
     let restarts = if forgetful.is_empty() {
         RestartEffect::AreFree
@@ -87,7 +92,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
             )
         },
     );
-    let in_use = proposals.duration_setting("connect_timeout");
+    let in_use = duration_setting(settings, "connect_timeout");
     proposals.add(
         (
             "connect_timeout",
@@ -104,12 +109,10 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     );
     let in_use = settings.ttl();
     let shortest = rules::shortest_ttl(node_timeout, of_quorum);
+    let verdict = rules::judge_ttl(in_use, shortest);
     let ttl = proposals.add(
-        ("ttl", in_use, rules::judge_ttl(in_use, shortest)),
-        format!(
-            "a lease of {} outlasts a connection that hangs and is replaced",
-            short(shortest)
-        ),
+        ("ttl", in_use, verdict),
+        ttl_reason(shortest, of_quorum, verdict),
         |value| {
             format!(
                 "a crashed holder keeps others out for up to {}",
@@ -142,9 +145,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
             )
         },
     );
-    let in_use = value_of(settings, "clock_drift_factor")
-        .parse()
-        .unwrap_or_default();
+    let in_use = clock_drift_factor(settings);
     proposals.add(
         (
             "clock_drift_factor",
@@ -157,7 +158,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         ),
         |value| format!("each lease is shorter by {} %", to_percent(value)),
     );
-    let in_use = proposals.duration_setting("clock_drift_floor");
+    let in_use = duration_setting(settings, "clock_drift_floor");
     proposals.add(
         (
             "clock_drift_floor",
@@ -175,6 +176,39 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         |value| format!("a lock waits for the fastest {value} nodes"),
     );
     Some(proposals.list)
+}
+
+/// Explains the TTL by the rule that decided it. `shortest` is the TTL that the nodes need.
+fn ttl_reason(shortest: Duration, of_quorum: Duration, verdict: Verdict<Duration>) -> String {
+    let purpose = if shortest == of_quorum * ROUND_TRIPS_IN_TTL {
+        format!(
+            "to last for {ROUND_TRIPS_IN_TTL} votes of {}",
+            short(of_quorum)
+        )
+    } else {
+        "to outlast a connection that hangs and is replaced".to_owned()
+    };
+    let need = format!("a lease needs {} {purpose}", short(shortest));
+    let longest = rules::longest_ttl();
+    match verdict {
+        _ if shortest > longest => format!(
+            "{need}, but proposals end at {}, because a longer lease could outlast a quarantine",
+            setting(longest)
+        ),
+        Verdict::Keep => need,
+        Verdict::Unsafe(ttl) | Verdict::Wasteful(ttl) => {
+            format!("{need}, and {} has a margin for rare pauses", setting(ttl))
+        }
+    }
+}
+
+pub(super) fn duration_setting(settings: &Settings, name: &str) -> Duration {
+    humantime::parse_duration(&value_of(settings, name)).unwrap_or_default()
+}
+
+pub(super) fn clock_drift_factor(settings: &Settings) -> f64 {
+    let factor = value_of(settings, "clock_drift_factor");
+    factor.parse().unwrap_or_default()
 }
 
 /// Returns the nodes that may lose locks in a restart, and are then quarantined.
@@ -229,10 +263,6 @@ impl Proposals<'_> {
             cost: cost(value),
         });
         value
-    }
-
-    fn duration_setting(&self, name: &str) -> Duration {
-        humantime::parse_duration(&value_of(self.settings, name)).unwrap_or_default()
     }
 }
 

@@ -7,7 +7,7 @@ use redlock_quorum::{NodeFacts, Settings};
 use serde_json::{Value, json};
 
 use super::plot::Plot;
-use super::proposals::{Proposal, TAIL_PERCENTILE};
+use super::proposals::Proposal;
 use super::rules::{QuorumSize, Verdict, quorum_trade_offs};
 use crate::node_report::{SurveyedNode, format_clock_rate};
 
@@ -72,7 +72,7 @@ fn node_table(nodes: &[SurveyedNode]) -> Table {
             node.median_round_trip().map(short),
             node.vote_latency(50).map(short),
             node.vote_latency(90).map(short),
-            node.vote_latency(TAIL_PERCENTILE).map(short),
+            node.vote_latency(99).map(short),
             node.vote_latency(100).map(short),
             node.describe_durability(),
             node.clock_rate().map(format_clock_rate),
@@ -165,7 +165,7 @@ pub(super) fn as_json(
             "votes": node.vote_latency_samples().len(),
             "vote_median_ms": node.vote_latency(50).map(millis),
             "vote_p90_ms": node.vote_latency(90).map(millis),
-            "vote_p99_ms": node.vote_latency(TAIL_PERCENTILE).map(millis),
+            "vote_p99_ms": node.vote_latency(99).map(millis),
             "vote_max_ms": node.vote_latency(100).map(millis),
             "clock_rate_ppm": node.clock_rate().map(|rate| rate.ppm),
             "clock_rate_uncertainty_ppm": node.clock_rate().map(|rate| rate.uncertainty_ppm),

@@ -60,6 +60,24 @@ const DRIFT_FACTOR_MAX: f64 = 0.09;
 /// its vote anyway.
 const FLOORS_IN_TTL: u32 = 20;
 
+/// The least number of a node's slowest votes that are left out. One pause of a machine delays a
+/// vote, and may reach into the next one.
+const OUTLIERS_MIN: usize = 2;
+
+/// Returns how many of a node's slowest votes count as outliers: 1 %, but at least
+/// [`OUTLIERS_MIN`], and at most half of them.
+pub(super) fn outliers_among(votes: usize) -> usize {
+    (votes / 100).max(OUTLIERS_MIN).min(votes / 2)
+}
+
+/// Returns the longest of the latencies that are not outliers. A plain 99th percentile would be the
+/// single worst one in a short measurement, and so differ each time.
+pub(super) fn tail_latency(votes: &[Duration]) -> Option<Duration> {
+    let mut votes = votes.to_vec();
+    votes.sort_unstable();
+    votes.iter().rev().nth(outliers_among(votes.len())).copied()
+}
+
 /// Returns the default of a duration setting. Proposals never go below the default, because a short
 /// measurement misses the occasional pauses of a machine.
 fn default_duration(name: &str) -> Duration {
@@ -86,7 +104,7 @@ fn judge_duration(
     }
 }
 
-/// Judges `node_timeout`. `slowest` is the 99th percentile vote latency of the slowest node, whose
+/// Judges `node_timeout`. `slowest` is the tail latency of the slowest node, whose
 /// vote is needed when other nodes fail.
 pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
     // Cap the timeout at a quarter of the default `max_ttl`. That default is the longest lease that
@@ -122,16 +140,20 @@ fn round_up_to_two_digits(duration: Duration) -> Duration {
 /// Returns the shortest TTL with which a lease survives the replacement of stalled connections.
 ///
 /// A renewal starts after a third of the TTL, so recovery from a stall must fit into the other two
-/// thirds. `of_quorum` is the vote latency of the slowest node in the fastest quorum.
+/// thirds. `of_quorum` is the usual latency of the slowest node in the fastest quorum.
 pub(crate) fn shortest_ttl(node_timeout: Duration, of_quorum: Duration) -> Duration {
     let recovery = node_timeout * NODE_TIMEOUTS_TO_RECOVER + TCP_RETRANSMIT_DELAY;
     (recovery * 3 / 2).max(of_quorum * ROUND_TRIPS_IN_TTL)
 }
 
+/// Returns the longest TTL that is proposed: the default `max_ttl`. A longer lease could outlast the
+/// quarantine of nodes that have lost their data, and then two clients could hold the lock.
+pub(super) fn longest_ttl() -> Duration {
+    default_duration("max_ttl")
+}
+
 pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
-    // Cap the TTL at the default `max_ttl`. A longer lease could outlast the quarantine of nodes
-    // that have lost their data, and then two clients could hold the lock.
-    let most = default_duration("max_ttl");
+    let most = longest_ttl();
     let proposal = round_up_to_two_digits(shortest * 3 / 2).max(default_duration("ttl"));
     judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
 }
@@ -143,14 +165,17 @@ pub(super) enum RestartEffect {
     CostVotes,
 }
 
+/// Judges `max_ttl`. No proposal is below the default, because single locks and commands may ask for
+/// any TTL up to the default.
 pub(super) fn judge_max_ttl(
     in_use: Duration,
     ttl: Duration,
     restarts: RestartEffect,
 ) -> Verdict<Duration> {
+    let proposal = ttl.max(default_duration("max_ttl"));
     match restarts {
-        _ if in_use < ttl => Verdict::Unsafe(ttl),
-        RestartEffect::CostVotes if in_use > ttl => Verdict::Wasteful(ttl),
+        _ if in_use < ttl => Verdict::Unsafe(proposal),
+        RestartEffect::CostVotes if in_use > proposal => Verdict::Wasteful(proposal),
         RestartEffect::CostVotes | RestartEffect::AreFree => Verdict::Keep,
     }
 }

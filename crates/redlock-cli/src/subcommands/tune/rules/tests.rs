@@ -62,18 +62,36 @@ fn a_lease_outlasts_connections_that_are_replaced_and_many_round_trips() {
     }
 }
 
+/// The bug: one pause among 30 votes was the 99th percentile, and raised the time limits for good.
 #[test]
-fn max_ttl_is_short_where_restarts_cost_votes() {
+fn one_pause_does_not_change_the_tail_latency() {
+    let mut votes = vec![ms(2); 30];
+    votes[7] = ms(600);
+    assert_eq!(tail_latency(&votes), Some(ms(2)));
+    votes[8..10].fill(ms(90));
+    assert_eq!(tail_latency(&votes), Some(ms(90)));
+    let many: Vec<_> = (1..=1000).map(ms).collect();
+    assert_eq!(tail_latency(&many), Some(ms(990)));
+    assert_eq!(tail_latency(&[ms(5)]), Some(ms(5)));
+    assert_eq!(tail_latency(&[]), None);
+}
+
+/// The bug: it was lowered to `ttl`, and `redlock run --ttl 20s` was refused.
+#[test]
+fn max_ttl_is_short_where_restarts_cost_votes_but_not_below_its_default() {
     let table = [
-        (20, 10, RestartEffect::AreFree, Keep),
-        (20, 10, RestartEffect::CostVotes, Wasteful(10)),
+        (60, 10, RestartEffect::AreFree, Keep),
+        (60, 10, RestartEffect::CostVotes, Wasteful(20)),
+        (60, 30, RestartEffect::CostVotes, Wasteful(30)),
+        (20, 10, RestartEffect::CostVotes, Keep),
         (10, 10, RestartEffect::CostVotes, Keep),
-        (10, 15, RestartEffect::AreFree, Unsafe(15)),
+        (10, 15, RestartEffect::AreFree, Unsafe(20)),
     ];
+    let seconds = Duration::from_secs;
     for (in_use, ttl, restarts, expected) in table {
         assert_eq!(
-            judge_max_ttl(ms(in_use), ms(ttl), restarts),
-            expected.map(ms),
+            judge_max_ttl(seconds(in_use), seconds(ttl), restarts),
+            expected.map(seconds),
             "{in_use} {ttl} {restarts:?}"
         );
     }

@@ -1,0 +1,50 @@
+//! The objections of `redlock tune` that need no measurement, because they hold on any nodes.
+//! `redlock config` shows them as warnings.
+
+use std::time::Duration;
+
+use redlock_console::output::{setting, short};
+use redlock_quorum::Settings;
+
+use super::proposals::{clock_drift_factor, duration_setting};
+use super::rules::{self, Verdict};
+
+/// Returns a warning for each setting that would be wrong even with perfect clocks and no latency.
+pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let ttl = settings.ttl();
+    let node_timeout = settings.node_timeout();
+    let shortest = rules::shortest_ttl(node_timeout, Duration::ZERO);
+    if let Verdict::Unsafe(_) = rules::judge_ttl(ttl, shortest) {
+        warnings.push(format!(
+            "ttl: a lease of {} is lost when connections hang, because with node_timeout = {} it needs {} to outlast \
+             their replacement; raise ttl, or lower node_timeout",
+            setting(ttl),
+            setting(node_timeout),
+            short(shortest),
+        ));
+    }
+    let factor = clock_drift_factor(settings);
+    if let Verdict::Unsafe(proposal) = rules::judge_clock_drift_factor(factor, 0.0) {
+        warnings.push(format!(
+            "clock_drift_factor: {factor} does not cover a clock that is slewed, so two clients can hold one lock; \
+             use {proposal}"
+        ));
+    }
+    let floor = duration_setting(settings, "clock_drift_floor");
+    if let Verdict::Unsafe(proposal) = rules::judge_clock_drift_floor(floor, ttl) {
+        warnings.push(format!(
+            "clock_drift_floor: {} does not cover that Redis counts in milliseconds, so two clients can hold one lock; \
+             use {}",
+            setting(floor),
+            setting(proposal),
+        ));
+    }
+    let nodes = settings.nodes();
+    if let Verdict::Wasteful(proposal) = rules::judge_quorum(settings.quorum(), nodes) {
+        warnings.push(format!(
+            "quorum: with all {nodes} nodes, one failure stops all locking; use {proposal}"
+        ));
+    }
+    warnings
+}
