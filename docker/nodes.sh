@@ -2,7 +2,8 @@
 # Starts and stops the nodes of compose.yaml, with either version of Compose.
 #
 #   docker/nodes.sh up [durable|volatile]    starts five nodes, waits until they are healthy, and prints their URLs; if
-#                                            all nodes are new, they are declared new, as by `redlock init`
+#                                            all nodes are new, they are declared new, as by `redlock init`; nodes that a killed
+#                                            run of `redlock chaos` has left faulty are repaired
 #   docker/nodes.sh down                     removes all of them, with their data
 set -eu
 
@@ -35,9 +36,11 @@ up() {
     services=$(for i in $NODES; do echo "$service-$i"; done)
     old=$(for one in $services; do if exists "redlock-$one"; then echo "$one"; fi; done)
     if [ "$service" = node ]; then keep_files; fi
+    for one in $old; do repair "$one"; done
     # shellcheck disable=SC2086 # a word for each service
     compose --profile volatile up --detach $services
     for one in $services; do await_health "redlock-$one"; done
+    for one in $old; do restore_memory "redlock-$one"; done
     if [ "$service" = node ]; then declare_new; fi
     urls=$(for one in $services; do
         docker inspect --format 'redis://{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "redlock-$one"
@@ -52,6 +55,34 @@ down() {
 
 exists() {
     docker container inspect "$1" >/dev/null 2>&1
+}
+
+# Resumes and reconnects the node of a service, which a killed run of `redlock chaos` may have left paused or cut off.
+repair() {
+    container=redlock-$1
+    if [ "$(docker inspect --format '{{.State.Paused}}' "$container")" = true ]; then
+        say "resuming $container"
+        docker unpause "$container" >/dev/null
+    fi
+    # A killed run may also have left the server that empties this node's volume.
+    docker rm --force "redlock-wiper-$container" >/dev/null 2>&1 || true
+    if [ "$(docker inspect --format '{{len .NetworkSettings.Networks}}' "$container")" = 0 ]; then
+        say "reconnecting $container"
+        # The addresses of compose.yaml.
+        case $1 in
+            node-*) host=1${1#node-} ;;
+            *) host=2${1#volatile-} ;;
+        esac
+        docker network connect --alias "$1" --ip "${REDLOCK_NODE_NET:-172.30.77}.$host" redlock-nodes "$container"
+    fi
+}
+
+# Undoes the fault `memory-full`, which sets a limit of one byte.
+restore_memory() {
+    if [ "$(docker exec "$1" redis-cli CONFIG GET maxmemory | tail -n 1)" = 1 ]; then
+        say "giving $1 its memory back"
+        docker exec "$1" redis-cli CONFIG SET maxmemory 0 >/dev/null
+    fi
 }
 
 # Chooses where durable nodes keep their files. A new node begins without files; an existing node keeps its files where
