@@ -19,7 +19,7 @@ export RUST_TEST_THREADS ?= 10
 MAX_CRATES := 60
 
 .PHONY: help setup tool demo test check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model \
-	schedules sim sim-bugs fuzz bench counts docker-image docker-up docker-down docker-test
+	schedules sim sim-bugs fuzz bench counts docker-image docker-up docker-down docker-test shop shop-mistakes
 .DEFAULT_GOAL := help
 
 help: ## list these targets
@@ -157,11 +157,20 @@ counts: setup ## compare instructions and allocations of a cycle with benches/co
 docker-image: ## build the image of a docker node from this machine's own Redis server, without a registry
 	@sh docker/image.sh
 
-docker-up: ## start five docker nodes; NODES=volatile for nodes without persistence
+docker-up: ## start five docker nodes, or repair them after a killed run; NODES=volatile for nodes without persistence
 	@sh docker/nodes.sh up $(or $(NODES),durable)
 
 docker-test: tool ## play the chaos scenarios against the docker nodes, but for those that step clocks; REPORTS=DIR keeps their reports
 	@sh scripts/docker-test.sh $(REDLOCK)
+
+# The tool and the example service.
+SHOP := $(REDLOCK) $(TARGET)/debug/examples/shop
+BUILD_SHOP := $(CARGO) build --quiet --locked --workspace --all-features --bin redlock --example shop
+shop: setup ## test the example service in containers, beside docker nodes; MISTAKE=ignores-token plants a mistake
+	@$(BUILD_SHOP) && REPORT=$(TARGET)/shop sh scripts/shop.sh compose $(SHOP)
+
+shop-mistakes: setup ## see that `redlock chaos` finds the example service's four mistakes with SEEDS (10) seeds; two minutes a seed
+	@$(BUILD_SHOP) && SEEDS=$(if $(filter file,$(origin SEEDS)),10,$(SEEDS)) sh scripts/shop.sh mistakes $(SHOP)
 
 docker-down: ## remove the docker nodes and their data
 	@sh docker/nodes.sh down

@@ -2,7 +2,7 @@
 # Builds the image of a node from scratch, without a registry. The image contains this machine's redis-server or
 # valkey-server, its command-line client for the health check, and the libraries that ldd lists for both.
 #
-#   docker/image.sh [NAME]      NAME is redlock-node:local by default
+#   docker/image.sh [NAME [PROGRAM]]      NAME is redlock-node:local by default; PROGRAM is added to the image
 set -eu
 
 name=${1:-redlock-node:local}
@@ -39,6 +39,7 @@ server=$(program "${REDIS_SERVER:-}" redis-server valkey-server)
 client=$(program redis-cli valkey-cli)
 install_program "$server" redis-server
 install_program "$client" redis-cli
+if [ -n "${2:-}" ]; then install_program "$2" "$(basename "$2")"; fi
 mkdir -p "$context/data" "$context/tmp"
 docker build --quiet --tag "$name" --file "$here/Dockerfile" "$context" >/dev/null
 echo "docker-image: $name is $("$server" --version | sed 's/ sha=.*//'), $(du -sh "$context" | cut -f 1)"

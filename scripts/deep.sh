@@ -28,6 +28,7 @@ foreign      5  tests/foreign|docs/key-formats           make foreign
 docker       5  docker|crates/redlock-testing            make docker-test
 planted      6  src/verification/planted|crates/redlock-lab make planted
 released     6  src|tests/released                       make released
+shop         6  examples/shop|crates/redlock-lab/src/chaos/service make shop shop-mistakes SEEDS=1
 counts       7  src|benches|Cargo                        make counts
 newest       8  Cargo                                    sh scripts/newest.sh
 model        12 src/protocol|src/verification/models     make model

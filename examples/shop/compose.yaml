@@ -1,0 +1,28 @@
+# Three Redis masters, and three instances of the shop that share one database. To test them:
+#
+#   docker compose --project-name shop up --detach
+#   redlock chaos --scenario service --nodes compose:shop --instances compose:shop/shop \
+#       --check 'docker compose --project-name shop exec -T shop shop check /data/shop.db'
+
+x-node: &node
+  image: ${REDLOCK_NODE_IMAGE:-redis:7-alpine}
+  command: [redis-server, --dir, /data, --save, "", --appendonly, "yes", --appendfsync, always, --protected-mode, "no"]
+
+services:
+  redis-a: *node
+  redis-b: *node
+  redis-c: *node
+
+  shop:
+    image: ${SHOP_IMAGE:-shop:local}
+    command: shop serve /data/shop.db ${MISTAKE:-}
+    deploy:
+      replicas: 3
+    environment:
+      REDLOCK_NODES: redis://redis-a,redis://redis-b,redis://redis-c
+      # A container keeps its own settings. A fault lasts until a lock has expired, so a short TTL allows more faults.
+      REDLOCK_TTL: 1s
+    volumes: [books:/data]
+
+volumes:
+  books:
