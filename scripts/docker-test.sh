@@ -41,6 +41,7 @@ trap 'exit 1' HUP INT TERM
 for scenario in $scenarios; do
     options=
     case $scenario in
+        service) continue ;; # `make shop` plays it, with a service
         random) options="--duration $RANDOM_DURATION" ;;
         clock-step | clocks-in-turn | jumping-clocks)
             status=0

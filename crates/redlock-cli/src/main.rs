@@ -51,6 +51,8 @@ enum Command {
     Chaos(chaos::Args),
     #[command(hide = true)]
     ChaosClient(chaos::client::Args),
+    #[command(hide = true)]
+    ChaosLauncher(chaos::launcher::Args),
     Completions(man_and_completions::CompletionsArgs),
     Config(config::Args),
     Demo(demo::Args),
@@ -110,6 +112,7 @@ async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
         Command::Break(args) => break_lock::run(args, report).await,
         Command::Chaos(args) => chaos::run(args, report).await,
         Command::ChaosClient(args) => chaos::client::run(args).await,
+        Command::ChaosLauncher(args) => chaos::launcher::run(args).await,
         Command::Completions(args) => {
             man_and_completions::print_completions(&args, &build_clap_command())
         }

@@ -21,6 +21,8 @@ enum Command {
     Chaos(chaos::Args),
     #[command(hide = true)]
     ChaosClient(chaos::client::Args),
+    #[command(hide = true)]
+    ChaosLauncher(chaos::launcher::Args),
     Demo(demo::Args),
     Dev(dev::Args),
 }
@@ -32,6 +34,7 @@ fn main() -> ExitCode {
         match command {
             Command::Chaos(args) => chaos::run(args, report).await,
             Command::ChaosClient(args) => chaos::client::run(args).await,
+            Command::ChaosLauncher(args) => chaos::launcher::run(args).await,
             Command::Demo(args) => demo::run(args, report).await,
             Command::Dev(args) => dev::run(args, report).await,
         }

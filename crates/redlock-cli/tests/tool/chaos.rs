@@ -11,7 +11,7 @@ use crate::processes::{await_end, children};
 use crate::support::{Ended, Running, Scene, assert_fits, assert_like, is_like};
 
 /// Starts it without the settings that other tests need.
-fn start(scene: &Scene, options: &str) -> Running {
+pub(crate) fn start(scene: &Scene, options: &str) -> Running {
     let settings = "env -u REDLOCK_NODE_TIMEOUT -u REDLOCK_CONNECT_TIMEOUT";
     scene.shell(&format!("exec {settings} redlock chaos {options}"))
 }
@@ -25,14 +25,14 @@ pub(crate) fn chaos(scene: &Scene, options: &str) -> Ended {
 
 /// Checks the exit code, and the report that was printed.
 #[track_caller]
-fn reports(ended: &Ended, code: i32, expected: &Value) -> Value {
+pub(crate) fn reports(ended: &Ended, code: i32, expected: &Value) -> Value {
     let report = serde_json::from_str(&ended.ends(code).stdout).unwrap();
     assert_fits(&report, expected);
     report
 }
 
 /// A scene with a scenario that says this.
-fn scenario(text: &str) -> Scene {
+pub(crate) fn scenario(text: &str) -> Scene {
     let scene = Scene::new(3);
     scene.write("mine.toml", format!("about = \"x\"\n{text}"));
     scene
@@ -310,7 +310,7 @@ fn mistakes_are_told_before_anything_starts() {
 #[test]
 fn the_ready_scenarios_are_listed() {
     let listed = Scene::new(1).run("chaos --list");
-    assert_eq!(listed.ends(0).stdout.lines().count(), 15, "{listed:?}");
+    assert_eq!(listed.ends(0).stdout.lines().count(), 16, "{listed:?}");
 }
 
 #[test]
@@ -390,8 +390,11 @@ fn the_rule_for_clients_is_enough_for_nodes_of_others() {
     let nodes = scene.cluster.urls().join(",");
     let nodes = nodes.replace("//", "//locks:PASSWORD@");
     let options = format!("--clients=2 --set=ttl=3s --nodes {nodes} --scenario mine.toml");
+    reports(&chaos(&scene, &options), 0, &json!({ "wrong": [] }));
+    // The locks of a service cannot be observed with this rule.
     let ended = chaos(&scene, &format!("{options} -- sh -c 'exec sleep 60'"));
-    let command = "… -- sh -c 'exec sleep 60'";
-    let clean = json!({ "verdict": "clean", "wrong": [], "command": command });
-    reports(&ended, 0, &clean);
+    let expected = json!({
+        "wrong": [], "untested": ["…needs MONITOR…NOPERM…"], "command": "… -- sh -c 'exec sleep 60'",
+    });
+    reports(&ended, 2, &expected);
 }

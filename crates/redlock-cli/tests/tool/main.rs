@@ -7,6 +7,7 @@ mod bench;
 #[path = "../../../../tests/contract/certificates.rs"]
 mod certificates;
 mod chaos;
+mod chaos_service;
 mod config;
 mod cron_jobs;
 mod demo;

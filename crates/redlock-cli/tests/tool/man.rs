@@ -24,7 +24,7 @@ fn subcommands() -> Vec<String> {
 }
 
 /// Subcommands that the tool calls itself by.
-const HIDDEN: [&str; 3] = ["chaos-client", "run-exec", "run-guardian"];
+const HIDDEN: [&str; 4] = ["chaos-client", "chaos-launcher", "run-exec", "run-guardian"];
 
 #[test]
 fn completions_know_every_subcommand_and_nothing_that_is_hidden() {

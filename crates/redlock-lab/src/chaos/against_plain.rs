@@ -9,7 +9,7 @@ use redlock_console::{Exit, Failure, Report, output};
 use serde_json::{Value, json};
 
 use super::Args;
-use super::fenced_store::FencedStore;
+use super::fenced_store::Stamping;
 use super::report::ReportData;
 
 /// The settings that reduce this library to Redlock as the Redis documentation specifies it: no
@@ -35,12 +35,13 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
     plain.set.extend(settings);
     // Plain Redlock has no fencing tokens, so its store cannot check them.
     let runs = [
-        (PLAIN_NAME, plain, FencedStore::unfenced()),
-        (OUR_NAME, args.clone(), FencedStore::default()),
+        (PLAIN_NAME, plain, Some(Stamping::Never)),
+        (OUR_NAME, args.clone(), None),
     ];
     let mut verdicts = Vec::new();
     let mut exit = Exit::SUCCESS;
-    for (name, mut args, store) in runs {
+    for (name, mut args, stamping) in runs {
+        args.stamping = stamping;
         let directory = args.report.take();
         args.report = directory.map(|directory| directory.join(name.replace(' ', "-")));
         report.notice(format_args!("{name}:"));
@@ -49,7 +50,7 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
             verdicts.push(report_data.as_json());
             Ok(())
         };
-        exit = Box::pin(super::run_once(&args, store, report, keep)).await?;
+        exit = Box::pin(super::run_once(&args, report, keep)).await?;
         let interrupted = tokio::select! {
             biased;
             signal = signals.next() => Some(signal),

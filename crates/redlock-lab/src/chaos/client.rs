@@ -51,6 +51,9 @@ pub struct Args {
     /// Ignore all other settings, also those of the environment.
     #[arg(long)]
     defaults_alone: bool,
+    /// Ignore the login and the TLS settings, which are meant for other nodes.
+    #[arg(long)]
+    without_login: bool,
     /// Increment the number in this file instead of writing to the store.
     #[arg(long)]
     pub(super) counter: Option<PathBuf>,
@@ -84,6 +87,9 @@ impl Args {
         }
         if !self.defaults_alone {
             builder = nodes.over(builder);
+        }
+        if self.without_login {
+            builder = builder.without_login_and_tls();
         }
         if !self.name.is_empty() {
             // The settings file may list the nodes of a real service, in `nodes` and `next_nodes`.

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use redlock_testing::{ClientFault, Clients, Data, Nemesis};
+use redlock_testing::{Clients, Data, Nemesis};
 
-use super::scenario::{Fault, FaultKind, Scenario, Timing, VictimCount, Victims, fault_phase_end};
+use super::scenario::{
+    ClientFault, Fault, FaultCommand, FaultKind, Scenario, Timing, VictimCount, Victims,
+    fault_phase_end,
+};
 use redlock_testing::support::Random;
 
 /// How long a healed node or client still counts as faulty when the next random faults are planned.
@@ -15,7 +18,7 @@ use redlock_testing::support::Random;
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// The maximum number of faults in one run. A scenario that needs more would inject a fault every
 /// few milliseconds.
-const FAULTS_MAX: usize = 100_000;
+pub(super) const FAULTS_MAX: usize = 100_000;
 
 /// A planned fault of one node or one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,10 +31,12 @@ pub(crate) struct PlannedFault {
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     pub(crate) origin: FaultOrigin,
+    /// The lock whose holder an aimed fault has chosen.
+    pub(crate) aimed_at: Option<String>,
 }
 
 /// The part of the scenario that a fault comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FaultOrigin {
     /// A scheduled fault: its index in the scenario, and the index of the repetition.
     Scheduled {
@@ -43,16 +48,28 @@ pub(crate) enum FaultOrigin {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FaultAction {
-    Node { node: usize, nemesis: Nemesis },
-    Client { client: usize, fault: ClientFault },
+    Node {
+        node: usize,
+        nemesis: Nemesis,
+    },
+    /// A fault of one of the tool's clients or of an instance, which are numbered after them.
+    Client {
+        client: usize,
+        fault: ClientFault,
+    },
+    /// A command of the user. Without a node, it may affect any node.
+    Command {
+        node: Option<usize>,
+        command: FaultCommand,
+    },
 }
 
 /// The maximum number of draws for one random fault. The planner draws again if the fault has no
 /// healthy node or client to hit. If all draws fail, no fault is planned for that moment.
 const DRAW_ATTEMPTS_MAX: u32 = 8;
 
-/// Plans all faults of a run, sorted by start time. `quarantine` is how long a node's votes do not
-/// count after it has lost its data.
+/// Plans the faults of a run that are not aimed, sorted by start time. `quarantine` is how long a
+/// node's votes do not count after it has lost its data.
 pub(crate) fn plan_faults(
     scenario: &Scenario,
     quarantine: Duration,
@@ -63,10 +80,13 @@ pub(crate) fn plan_faults(
         quarantine,
         rng: Random::new(seed),
         nodes: vec![FaultyPeriods::default(); scenario.nodes.len()],
-        clients: vec![FaultyPeriods::default(); scenario.clients],
+        clients: vec![FaultyPeriods::default(); scenario.exposed_clients().len()],
+        first_client: scenario.exposed_clients().start,
+        no_victim: Vec::new(),
         planned: Vec::new(),
     };
-    for (number, fault) in scenario.faults.iter().enumerate() {
+    let scheduled = scenario.faults.iter().enumerate();
+    for (number, fault) in scheduled.filter(|(_, fault)| fault.aim.is_none()) {
         planner.plan_scheduled_fault(number, fault);
     }
     if let Some(random) = &scenario.random {
@@ -85,58 +105,74 @@ impl Fault {
     pub(crate) fn action_count(&self, nodes: usize, clients: usize) -> usize {
         let all = match self.kind {
             FaultKind::Client(_) => clients,
-            FaultKind::Node(_) | FaultKind::Route { .. } => nodes,
+            FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Command(_) => nodes,
         };
         let victims = match &self.victims {
             Victims::Listed(these) => these.iter().collect::<BTreeSet<_>>().len(),
             Victims::Drawn(count) => count.resolve(all),
+            Victims::Unknown => 1,
         };
         let ways = match self.kind {
             FaultKind::Route { clients: some, .. } => some.resolve(clients),
-            FaultKind::Node(_) | FaultKind::Client(_) => 1,
+            FaultKind::Node(_) | FaultKind::Client(_) | FaultKind::Command(_) => 1,
         };
         victims * ways
     }
 }
 
-impl PlannedFault {
-    /// Postpones the fault to start at `at`. The fault keeps its duration, but is healed by `end`
-    /// at the latest.
-    pub(crate) fn postponed_to(self, at: Duration, end: Duration) -> Self {
-        let later = at.saturating_sub(self.at);
-        let until = self.until.map(|healed| (healed + later).min(end));
-        Self { at, until, ..self }
+impl FaultOrigin {
+    /// Returns the index in the scenario of a scheduled fault.
+    pub(crate) fn scheduled_fault(self) -> Option<usize> {
+        match self {
+            Self::Scheduled { fault, .. } => Some(fault),
+            Self::Random => None,
+        }
     }
 }
 
 impl FaultAction {
-    /// Whether the two faults must not be active at once, because they hit the same node or client.
-    /// As an exception, two faults may share a node if each affects only one client's route to it.
-    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Client { client, .. }, Self::Client { client: other, .. }) => client == other,
-            (
-                Self::Node { node, nemesis },
-                Self::Node {
-                    node: other,
-                    nemesis: second,
-                },
-            ) => {
-                let is_way = |nemesis: &Nemesis| {
-                    matches!(
-                        nemesis,
-                        Nemesis::Link {
-                            from: Clients::One(_),
-                            ..
-                        }
-                    )
-                };
-                node == other && !(is_way(nemesis) && is_way(second))
-            }
-            (Self::Client { .. }, Self::Node { .. }) | (Self::Node { .. }, Self::Client { .. }) => {
-                false
-            }
+    /// Returns the node that the fault hits.
+    pub(crate) fn node(&self) -> Option<usize> {
+        match self {
+            Self::Node { node, .. } => Some(*node),
+            Self::Command { node, .. } => *node,
+            Self::Client { .. } => None,
         }
+    }
+
+    /// Whether the two faults must not be active at once, because they hit the same node, client or
+    /// link. As an exception, two faults may share a node if each affects only one client's route
+    /// to it.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        if let (Self::Client { client, .. }, Self::Client { client: other, .. }) = (self, other) {
+            return client == other;
+        }
+        let is_route = |action: &Self| matches!(action.disturbed_links(), Some(Clients::One(_)));
+        let share_node = self.node().is_some() && self.node() == other.node();
+        self == other
+            || self.cuts_a_link_of(other)
+            || other.cuts_a_link_of(self)
+            || share_node && !(is_route(self) && is_route(other))
+    }
+
+    /// Returns the clients whose links to one node the fault disturbs.
+    pub(crate) fn disturbed_links(&self) -> Option<Clients> {
+        let Self::Node { nemesis, .. } = self else {
+            return None;
+        };
+        if let Nemesis::Link { from, .. } = nemesis {
+            return Some(*from);
+        }
+        (*nemesis == Nemesis::Cut).then_some(Clients::All)
+    }
+
+    /// Whether this fault cuts a client off, and `other` disturbs one of that client's links.
+    fn cuts_a_link_of(&self, other: &Self) -> bool {
+        let Self::Client { client, fault } = self else {
+            return false;
+        };
+        let is_affected = |from| from == Clients::All || from == Clients::One(*client);
+        *fault == ClientFault::Cut && other.disturbed_links().is_some_and(is_affected)
     }
 }
 
@@ -161,16 +197,24 @@ struct Planner {
     rng: Random,
     /// For each node, the periods in which it is faulty and must not get another fault.
     nodes: Vec<FaultyPeriods>,
+    /// The same for the clients that faults hit, whose numbers begin at `first_client`.
     clients: Vec<FaultyPeriods>,
+    first_client: usize,
+    /// A stand-in for the victim of a command that names no nodes.
+    no_victim: Vec<FaultyPeriods>,
     planned: Vec<PlannedFault>,
 }
 
 impl Planner {
-    /// Returns the faulty periods of the possible victims of `kind`: all clients or all nodes.
-    fn faulty_periods(&mut self, kind: &FaultKind) -> &mut Vec<FaultyPeriods> {
-        match kind {
+    /// Returns the faulty periods of the possible victims of `fault`: all clients or all nodes.
+    fn faulty_periods(&mut self, fault: &Fault) -> &mut Vec<FaultyPeriods> {
+        match fault.kind {
+            _ if fault.victims == Victims::Unknown => {
+                self.no_victim = vec![FaultyPeriods::default()];
+                &mut self.no_victim
+            }
             FaultKind::Client(_) => &mut self.clients,
-            FaultKind::Node(_) | FaultKind::Route { .. } => &mut self.nodes,
+            FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Command(_) => &mut self.nodes,
         }
     }
 
@@ -225,7 +269,7 @@ impl Planner {
                     FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => {
                         self.nodes.len()
                     }
-                    FaultKind::Node(_) | FaultKind::Route { .. } => {
+                    FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Command(_) => {
                         most_nodes.saturating_sub(count_faulty(&self.nodes, &period))
                     }
                 };
@@ -257,12 +301,13 @@ impl Planner {
         repetition: usize,
         period: &Range<Duration>,
     ) -> Vec<usize> {
-        let busy = self.faulty_periods(&fault.kind);
+        let busy = self.faulty_periods(fault);
         let all = busy.len();
         let free: Vec<usize> = (0..all)
             .filter(|one| !busy[*one].overlaps(period))
             .collect();
         match &fault.victims {
+            Victims::Unknown => free,
             Victims::Listed(these) => free.into_iter().filter(|one| these.contains(one)).collect(),
             Victims::Drawn(VictimCount::Rotating) => free
                 .into_iter()
@@ -299,7 +344,7 @@ impl Planner {
                     .take(clients.resolve(self.clients.len()))
                     .collect()
             }
-            FaultKind::Node(_) | FaultKind::Client(_) => Vec::new(),
+            FaultKind::Node(_) | FaultKind::Client(_) | FaultKind::Command(_) => Vec::new(),
         };
         let aftermath = match origin {
             // Reserve no recovery time after a scheduled fault: the scenario's own timing decides
@@ -313,16 +358,20 @@ impl Planner {
             let node = *victim;
             let acts = match &fault.kind {
                 FaultKind::Client(fault) => vec![FaultAction::Client {
-                    client: *victim,
+                    client: self.first_client + victim,
                     fault: *fault,
                 }],
                 FaultKind::Node(nemesis) => vec![FaultAction::Node {
                     node,
                     nemesis: nemesis.clone(),
                 }],
+                FaultKind::Command(command) => vec![FaultAction::Command {
+                    node: (fault.victims != Victims::Unknown).then_some(node),
+                    command: command.clone(),
+                }],
                 FaultKind::Route { link, .. } => {
                     let links = clients.iter().map(|client| Nemesis::Link {
-                        from: Clients::One(*client),
+                        from: Clients::One(self.first_client + client),
                         link: *link,
                     });
                     links
@@ -330,15 +379,14 @@ impl Planner {
                         .collect()
                 }
             };
-            self.faulty_periods(&fault.kind)[*victim]
-                .0
-                .push(busy.clone());
+            self.faulty_periods(fault)[*victim].0.push(busy.clone());
             let planned = acts.into_iter().map(|act| PlannedFault {
                 at,
                 until,
                 action: act,
                 name,
                 origin,
+                aimed_at: None,
             });
             self.planned.extend(planned);
         }
@@ -350,7 +398,8 @@ impl Planner {
                 Nemesis::Kill { data: Data::Lost }
                 | Nemesis::Restart { data: Data::Lost }
                 | Nemesis::FlushAll,
-            ) => self.quarantine + RECOVERY_TIME,
+            )
+            | FaultKind::Command(_) => self.quarantine + RECOVERY_TIME,
             // A script flush or clock step does not count as taking a node down.
             FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => Duration::ZERO,
             FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => RECOVERY_TIME,

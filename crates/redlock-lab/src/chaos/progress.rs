@@ -79,6 +79,9 @@ impl Progress {
         }
         let elapsed = clock::since(log.began_at);
         let seconds = elapsed.as_secs_f64();
+        if log.ended_at > 0 && log.service.check.is_some() {
+            return format!("{seconds:>6.1}  the service is checked and stopped");
+        }
         if log.healed_at > 0 {
             return format!(
                 "{seconds:>6.1}  all faults are over; each client gets a lock once more"
@@ -97,7 +100,10 @@ impl Progress {
         };
         format!(
             "{seconds:>6.1}{all} s  {} locks, {} faults, {} of them now",
-            log.acquired_lock_count(),
+            match log.service.instances.len() {
+                0 => log.acquired_lock_count(),
+                _ => log.service.locks.holds().len(),
+            },
             log.faults.len(),
             broken.count(),
         )
@@ -106,7 +112,11 @@ impl Progress {
     /// Prints that the fault at `index` in the log has taken effect.
     pub(super) fn print_fault_applied(&mut self, log: &RunLog, index: usize) {
         let applied = &log.faults[index];
-        self.print_timestamped_line(&log.describe_fault(&applied.action, applied.name), log);
+        let mut text = log.describe_fault(&applied.action, applied.name);
+        if let Some(lock) = &applied.aimed_at {
+            text.push_str(&format!(" as the holder of {}", lock.escape_debug()));
+        }
+        self.print_timestamped_line(&text, log);
     }
 
     /// Prints that the fault at `index` in the log has been healed.

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use redlock_testing::ClientFault;
-use redlock_testing::history::{Answer, LeftKey};
+use redlock_console::mask_passwords;
+use redlock_testing::history::LeftKey;
+use redlock_testing::{Clients, Nemesis};
 
 use super::client_processes;
 use super::event::{Event, EventKind, MissReason, Sharing};
-use super::fenced_store::FencedStore;
+use super::fenced_store::{FencedStore, Version, WriteOutcome};
 use super::plan::{FaultAction, FaultOrigin, PlannedFault};
+use super::service::log::ServiceLog;
 use crate::unavailable_node_report::UnavailableNode;
 
 /// Everything that was recorded during one run.
@@ -30,7 +32,10 @@ pub(crate) struct RunLog {
     /// The display names of the nodes.
     pub(crate) nodes: Vec<String>,
     pub(crate) clients: Vec<ClientLog>,
+    pub(crate) service: ServiceLog,
     pub(crate) faults: Vec<AppliedFault>,
+    /// The faults that never started, because earlier faults were healed too late.
+    pub(crate) overdue_faults: Vec<FaultOrigin>,
     /// The number of times that the shared counter was incremented.
     pub(crate) increments: usize,
     pub(crate) writes: Vec<StoreWrite>,
@@ -51,6 +56,8 @@ pub(crate) struct AppliedFault {
     /// The name of the fault in the scenario file.
     pub(crate) name: &'static str,
     pub(crate) origin: FaultOrigin,
+    /// The lock whose holder an aimed fault has chosen.
+    pub(crate) aimed_at: Option<String>,
     /// When the runner started to apply the fault.
     pub(crate) at: u64,
     /// When the fault had taken effect.
@@ -108,7 +115,7 @@ pub(crate) struct StoreWrite {
     pub(crate) sent_at: u64,
     /// When the store accepted or refused the write.
     pub(crate) at: u64,
-    pub(crate) answer: Answer,
+    pub(crate) outcome: WriteOutcome,
     /// Whether the write arrived after the last known deadline of its lease.
     pub(crate) is_late: bool,
 }
@@ -135,6 +142,8 @@ pub(crate) struct Hold {
     /// The value of the lock's key on the nodes.
     pub(crate) token: String,
     pub(crate) end: HoldEnd,
+    /// The version of the resource in the store that the holder has last read or written.
+    version: Version,
     /// The value that the client read from the shared counter, if it incremented the counter during
     /// this hold.
     pub(crate) counter_read: Option<u64>,
@@ -261,6 +270,10 @@ impl RunLog {
                             fencing_token,
                             token: token.clone(),
                             end: HoldEnd::Open,
+                            version: match sharing {
+                                Sharing::Exclusive => self.store.read(resource, fencing_token),
+                                Sharing::Shared | Sharing::Slots(_) => Version::default(),
+                            },
                             counter_read: None,
                             expiry_reported_at: None,
                             valid_again_at: None,
@@ -337,7 +350,9 @@ impl RunLog {
                 fencing_token: hold.fencing_token,
                 sent_at,
                 at: now,
-                answer: self.store.write(hold.resource, hold.fencing_token),
+                outcome: self
+                    .store
+                    .write(hold.resource, hold.fencing_token, &mut hold.version),
                 is_late: now >= hold.deadline,
             });
         }
@@ -370,12 +385,14 @@ impl RunLog {
             action: act,
             name,
             origin,
+            aimed_at,
             ..
         } = planned.clone();
         self.faults.push(AppliedFault {
             action: act,
             name,
             origin,
+            aimed_at,
             at,
             applied_at: now,
             healed_at: None,
@@ -393,19 +410,43 @@ impl RunLog {
     /// fault's name in the scenario.
     pub(crate) fn describe_fault(&self, act: &FaultAction, name: &str) -> String {
         let what = match act {
-            FaultAction::Node { nemesis, .. } => nemesis.to_string(),
-            FaultAction::Client { fault, .. } => match fault {
-                ClientFault::Pause => "paused".to_owned(),
-                ClientFault::Kill => "killed".to_owned(),
-            },
+            FaultAction::Node { nemesis, .. } => self.describe_nemesis(nemesis),
+            FaultAction::Client { fault, .. } => fault.participle().to_owned(),
+            FaultAction::Command { command, .. } => {
+                format!("subjected to {:?}", mask_passwords(&command.run))
+            }
         };
         format!("{} {what} ({name})", self.victim_name(act))
     }
 
+    /// Describes the state of a node under a nemesis.
+    pub(crate) fn describe_nemesis(&self, nemesis: &Nemesis) -> String {
+        if let Nemesis::Link {
+            from: Clients::One(client),
+            link,
+        } = nemesis
+        {
+            return format!("{link} for {}", self.client_name(*client));
+        }
+        nemesis.to_string()
+    }
+
     pub(crate) fn victim_name(&self, act: &FaultAction) -> String {
         match act {
-            FaultAction::Node { node, .. } => self.node_name(*node),
-            FaultAction::Client { client, .. } => format!("client {client}"),
+            FaultAction::Node { node, .. }
+            | FaultAction::Command {
+                node: Some(node), ..
+            } => self.node_name(*node),
+            FaultAction::Client { client, .. } => self.client_name(*client),
+            FaultAction::Command { node: None, .. } => "the system".to_owned(),
+        }
+    }
+
+    /// Returns the display name of a client or of an instance.
+    pub(crate) fn client_name(&self, client: usize) -> String {
+        match self.instance_of(client) {
+            Some(instance) => self.service.instances[instance].name.clone(),
+            None => format!("client {client}"),
         }
     }
 
@@ -455,10 +496,9 @@ impl RunLog {
     /// Returns the nodes that have no active fault.
     pub(crate) fn healthy_nodes(&self, count: usize) -> Vec<usize> {
         let is_hit = |node: &usize| {
-            self.faults.iter().any(|applied| {
-                applied.healed_at.is_none()
-                    && matches!(&applied.action, FaultAction::Node { node: victim, .. } if victim == node)
-            })
+            self.faults
+                .iter()
+                .any(|applied| applied.healed_at.is_none() && applied.action.node() == Some(*node))
         };
         (0..count).filter(|node| !is_hit(node)).collect()
     }

@@ -2,15 +2,17 @@
 //! placed in front of the nodes if a fault needs them.
 
 use std::env;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use redlock_console::Failure;
 use redlock_testing::{
-    ClusterError, DockerNodes, Linked, LocalCluster, Nemesis, Nodes, Refusal, RemoteNodes, Reply,
+    ClusterError, Data, DockerNodes, Link, Linked, LocalCluster, Nemesis, Nodes, Refusal,
+    RemoteNodes, Reply,
 };
 
-use super::scenario::{Fault, FaultKind, Scenario};
+use super::scenario::{ClientFault, Fault, FaultKind, Scenario};
 
 /// Where the nodes of a run come from, as chosen with `--nodes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,15 @@ pub(crate) enum NodeSource {
     Urls(Vec<String>),
 }
 
+/// How the instances of the service reach the nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InstanceRoute {
+    /// Through proxies of their own, as processes do.
+    Proxied,
+    /// Past any proxy, as containers do.
+    Direct,
+}
+
 /// The nodes of a run and the routes to them. Shared by the threads that apply faults.
 pub(crate) struct Targets {
     routing: Routing,
@@ -31,6 +42,8 @@ pub(crate) struct Targets {
     /// The nodes that are members of a Redis Cluster. Clients discover the members' real addresses
     /// from these nodes, and so bypass any proxy.
     cluster_members: Vec<usize>,
+    instance_route: InstanceRoute,
+    source: NodeSource,
 }
 
 enum Routing {
@@ -52,6 +65,11 @@ impl NodeSource {
             }
             (urls, _) => Self::Urls(list(urls)),
         })
+    }
+
+    /// Whether the nodes belong to this project, and so have neither a login nor TLS.
+    pub(crate) fn is_ours(&self) -> bool {
+        matches!(self, Self::Local | Self::Docker)
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -85,7 +103,7 @@ impl Targets {
     pub(crate) fn open(
         kind: &NodeSource,
         scenario: &Scenario,
-        clients: usize,
+        instance_route: InstanceRoute,
     ) -> Result<Self, Failure> {
         let mut directory = None;
         let nodes: Box<dyn Nodes> = match kind {
@@ -108,12 +126,13 @@ impl Targets {
                 .collect(),
         };
         // Containers always get proxies. A container's address may change on restart, and the proxy
-        // keeps the clients' URLs working.
+        // keeps the clients' URLs working. The proxies also tell the connections of instances apart.
         let needs_proxies = matches!(kind, NodeSource::Containers(_))
+            || scenario.instances > 0
             || node_and_network_faults(scenario)
                 .any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
         let way = if needs_proxies {
-            Routing::Linked(Linked::new(nodes, clients)?)
+            Routing::Linked(Linked::new(nodes, scenario.clients + scenario.instances)?)
         } else {
             Routing::Direct(nodes)
         };
@@ -122,6 +141,8 @@ impl Targets {
             names: kind.node_names().unwrap_or_default(),
             directory,
             cluster_members: members,
+            instance_route,
+            source: kind.clone(),
         })
     }
 
@@ -171,10 +192,19 @@ impl Targets {
     /// Returns why `kind` cannot be applied to these nodes, or `None` if it can.
     fn why_unsupported(&self, kind: &FaultKind) -> Option<String> {
         let is_of_link = match kind {
-            FaultKind::Client(_) => return None,
+            FaultKind::Client(ClientFault::Cut) => self.instance_route == InstanceRoute::Proxied,
             FaultKind::Route { .. } | FaultKind::Node(Nemesis::Link { .. } | Nemesis::Cut) => true,
-            FaultKind::Node(_) => false,
+            FaultKind::Node(_) | FaultKind::Client(_) | FaultKind::Command(_) => false,
         };
+        let is_real_cut =
+            *kind == FaultKind::Node(Nemesis::Cut) && self.source == NodeSource::Docker;
+        if is_of_link && !is_real_cut && self.instance_route == InstanceRoute::Direct {
+            return Some(
+                "containers reach the nodes past the proxies that would disturb the connection; \
+                 cut-client disconnects a container"
+                    .to_owned(),
+            );
+        }
         if is_of_link && let Some(member) = self.cluster_members.first() {
             return Some(format!(
                 "{} is a member of a Redis Cluster, which clients reach past the proxies that would disturb the connection",
@@ -187,7 +217,7 @@ impl Targets {
                 .check(nemesis)
                 .err()
                 .map(|refusal| refusal.to_string()),
-            FaultKind::Route { .. } | FaultKind::Client(_) => None,
+            FaultKind::Route { .. } | FaultKind::Client(_) | FaultKind::Command(_) => None,
         }
     }
 
@@ -204,10 +234,22 @@ impl Targets {
     /// Returns the URLs through which a client reaches the nodes.
     pub(crate) fn urls_for_client(&self, client: usize) -> Vec<String> {
         match &self.routing {
-            Routing::Direct(nodes) => (0..nodes.count())
-                .map(|node| nodes.node_url(node))
-                .collect(),
+            Routing::Direct(_) => self.direct_urls(),
             Routing::Linked(linked) => linked.urls(client),
+        }
+    }
+
+    /// Returns the URLs that lead to the nodes past any proxy.
+    pub(crate) fn direct_urls(&self) -> Vec<String> {
+        let nodes = 0..self.node_count();
+        nodes.map(|node| self.nodes().node_url(node)).collect()
+    }
+
+    /// Returns the client whose proxy `node` sees at the address `sender`.
+    pub(crate) fn client_at(&self, node: usize, sender: SocketAddr) -> Option<usize> {
+        match &self.routing {
+            Routing::Direct(_) => None,
+            Routing::Linked(linked) => linked.client_at(node, sender),
         }
     }
 
@@ -246,6 +288,21 @@ pub(crate) async fn heal_node_fault(
     nemesis: Nemesis,
 ) -> Result<(), String> {
     run_on_blocking_thread(targets, move |nodes| nodes.heal(node, &nemesis)).await
+}
+
+/// Finds a container's address again, after a command of the user that may have replaced the
+/// container. Does nothing for other nodes.
+pub(crate) async fn relocate_node(targets: &Arc<Targets>, node: usize) -> Result<(), String> {
+    // Healing a kill starts the container unless it runs, and then waits for it at its address.
+    let kill = Nemesis::Kill { data: Data::Kept };
+    let is_container = matches!(
+        targets.source,
+        NodeSource::Docker | NodeSource::Containers(_)
+    );
+    if !is_container || targets.nodes().check(&kill).is_err() {
+        return Ok(());
+    }
+    heal_node_fault(targets, node, kill).await
 }
 
 async fn run_on_blocking_thread<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
@@ -338,7 +395,7 @@ pub(crate) struct ObservedKey {
 
 /// Returns a handle on the nodes at these URLs. Like the clients, it uses the credentials from the
 /// environment for URLs that contain none.
-fn attach_remote_nodes(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
+pub(super) fn attach_remote_nodes(urls: &[String]) -> Result<RemoteNodes, ClusterError> {
     let nodes = RemoteNodes::new(urls)?;
     Ok(match env::var("REDLOCK_PASSWORD") {
         Ok(password) => nodes.login(env::var("REDLOCK_USERNAME").ok().as_deref(), &password),
@@ -380,15 +437,17 @@ fn start_local_cluster(scenario: &Scenario) -> Result<LocalCluster, ClusterError
 
 /// Returns the node and network faults of a scenario, except the excluded ones.
 fn node_and_network_faults(scenario: &Scenario) -> impl Iterator<Item = Nemesis> {
+    let route_fault = |link| Nemesis::Link {
+        from: redlock_testing::Clients::One(0),
+        link,
+    };
     let faults = scenario.all_faults();
     let played = faults.filter(|fault| !scenario.excludes_fault(fault.name));
-    played.filter_map(|fault| match &fault.kind {
+    played.filter_map(move |fault| match &fault.kind {
         FaultKind::Node(nemesis) => Some(nemesis.clone()),
-        FaultKind::Route { link, .. } => Some(Nemesis::Link {
-            from: redlock_testing::Clients::One(0),
-            link: *link,
-        }),
-        FaultKind::Client(_) => None,
+        FaultKind::Route { link, .. } => Some(route_fault(*link)),
+        FaultKind::Client(ClientFault::Cut) => Some(route_fault(Link::Cut)),
+        FaultKind::Client(ClientFault::Pause | ClientFault::Kill) | FaultKind::Command(_) => None,
     })
 }
 

@@ -14,13 +14,12 @@ use redlock_quorum::Settings;
 
 use self::result::CounterHistory;
 use crate::chaos::event::{COUNTER_RESOURCE, resource_name};
-use crate::chaos::fenced_store::FencedStore;
 use crate::chaos::judge::{RunVerdict, judge_run};
 use crate::chaos::report::ReportData;
 use crate::chaos::runner::{IncrementGoal, RunEnd, Setup};
 use crate::chaos::scenario::Scenario;
 use crate::chaos::shared_counter::Counter;
-use crate::chaos::target_nodes::NodeSource;
+use crate::chaos::target_nodes::{InstanceRoute, NodeSource};
 use crate::chaos::{Run, client_scenario_arguments, open_targets};
 use crate::seed;
 
@@ -99,7 +98,7 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     let scenario = scenario::draw_scenario(to_usize(args.nodes), to_usize(args.workers), seed);
     let settings = demo_settings(&scenario)?;
     report.notice(args.describe_demo());
-    let targets = open_targets(&NodeSource::Local, &scenario, 0).await?;
+    let targets = open_targets(&NodeSource::Local, &scenario, InstanceRoute::Proxied).await?;
     let file = targets
         .data_directory()
         .unwrap_or(Path::new(""))
@@ -131,8 +130,7 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         },
         ..Setup::default()
     };
-    let store = FencedStore::default();
-    let (log, ending) = run.execute(setup, store, &mut signals, report).await?;
+    let (log, ending) = run.execute(setup, &mut signals, report).await?;
     if let RunEnd::Abandoned(signal) = ending {
         return Ok(Exit::by_signal(signal));
     }

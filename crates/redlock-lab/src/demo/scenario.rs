@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use redlock_testing::{Data, Durability, Nemesis};
 
+use crate::chaos::fenced_store::Stamping;
 use crate::chaos::scenario::{
     DurationRange, Fault, FaultKind, Position, Scenario, SettingAssignment, Timing, Victims,
     Workload, local_node_name,
@@ -76,6 +77,8 @@ pub(super) fn draw_scenario(nodes: usize, workers: usize, seed: u64) -> Scenario
         durability: Durability::default(),
         duration: end + end / FAULT_FREE_DIVISOR,
         clients: workers,
+        instances: 0,
+        stamping: Stamping::default(),
         work: Workload {
             resources: 1,
             hold: WORK_MAX,
@@ -123,6 +126,7 @@ fn scheduled_node_fault(
         victims: Victims::Listed(vec![node]),
         duration: Some(DurationRange::exactly(lasts)),
         timing: Timing::Once { at },
+        aim: None,
     }
 }
 

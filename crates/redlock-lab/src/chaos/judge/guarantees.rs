@@ -7,10 +7,11 @@ use std::time::Duration;
 use redlock_console::settings::value_of;
 use redlock_quorum::Settings;
 use redlock_testing::history::{Assumption, Breach};
-use redlock_testing::{ClientFault, Clients, ClockStep, Data, Nemesis};
+use redlock_testing::{Clients, ClockStep, Data, Nemesis};
 
 use super::super::plan::FaultAction;
 use super::super::run_log::{AppliedFault, RunLog};
+use super::super::scenario::ClientFault;
 use super::nanos;
 
 /// How long a failed attempt may take to delete its keys on a busy machine. A key that stays longer
@@ -140,6 +141,10 @@ impl Guarantees {
                     Some(aftermath) => (1, aftermath),
                     None => continue,
                 },
+                // A command may have done anything, even emptied a node.
+                FaultAction::Command { node, .. } => {
+                    (node.map_or(stops, |_| 1), self.quarantine + Self::RECONNECT)
+                }
                 FaultAction::Client { .. } => continue,
             };
             changes.push((applied.at, weight));
@@ -204,9 +209,10 @@ pub(super) fn client_pauses(log: &RunLog) -> impl Iterator<Item = (usize, &Appli
                 fault: ClientFault::Pause,
             } => Some((client, applied)),
             FaultAction::Client {
-                fault: ClientFault::Kill,
+                fault: ClientFault::Kill | ClientFault::Cut,
                 ..
             }
-            | FaultAction::Node { .. } => None,
+            | FaultAction::Node { .. }
+            | FaultAction::Command { .. } => None,
         })
 }

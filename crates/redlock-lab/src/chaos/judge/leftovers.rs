@@ -9,8 +9,9 @@ use redlock_testing::history::{LeftKey, Verdict, check_left_keys};
 use super::super::client_processes;
 use super::super::plan::FaultAction;
 use super::super::run_log::{AppliedFault, Hold, RunLog};
+use super::super::scenario::ClientFault;
 use super::guarantees::Guarantees;
-use super::{client_pauses, nanos};
+use super::nanos;
 
 /// The maximum number of leaked keys that are reported. A client with such a bug leaks keys on
 /// every attempt.
@@ -48,8 +49,8 @@ pub(super) fn check_leaked_keys(log: &RunLog, guarantees: &Guarantees) -> Verdic
 }
 
 /// Whether the library is blameless for a leftover key. It is blameless if no chaos client wrote
-/// the key, or if a fault blocked the release: the client was killed or paused, or the node was
-/// faulty.
+/// the key, or if a fault blocked the release: the client was killed, paused or cut off, or the node
+/// was faulty.
 fn is_leftover_excused(
     log: &RunLog,
     guarantees: &Guarantees,
@@ -60,9 +61,11 @@ fn is_leftover_excused(
     let Some((client, _)) = client_processes::parse_owner(value) else {
         return true;
     };
-    let stood_still = client_pauses(log)
-        .any(|(paused, applied)| paused == client && fault_overlaps(applied, unheld));
-    was_node_faulty(log, guarantees, node, unheld) || stood_still || log.is_owner_killed(value)
+    let was_blocked = log.faults.iter().any(|applied| {
+        let blocks = |fault| applied.action == FaultAction::Client { client, fault };
+        (blocks(ClientFault::Pause) || blocks(ClientFault::Cut)) && fault_overlaps(applied, unheld)
+    });
+    was_node_faulty(log, guarantees, node, unheld) || was_blocked || log.is_owner_killed(value)
 }
 
 /// Whether a fault may have kept clients from reaching `node` during `time`.
@@ -80,6 +83,9 @@ pub(crate) fn was_node_faulty(
             *hit_node == node
                 && fault_overlaps(applied, time)
                 && guarantees.recovery_time(nemesis).is_some()
+        }
+        FaultAction::Command { node: hit_node, .. } => {
+            hit_node.is_none_or(|hit_node| hit_node == node) && fault_overlaps(applied, time)
         }
         FaultAction::Client { .. } => false,
     })

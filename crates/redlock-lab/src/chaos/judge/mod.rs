@@ -5,6 +5,7 @@ mod guarantees;
 mod latency;
 pub(super) mod leftovers;
 mod plan_coverage;
+mod service_coverage;
 mod starvation;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use self::guarantees::client_pauses;
 pub(crate) use self::latency::Latency;
 pub(crate) use self::starvation::Starvation;
 use super::event::{Sharing, resource_name};
+use super::fenced_store::WriteOutcome;
 use super::run_log::{Hold, HoldEnd, RunLog, WaitOutcome};
 use super::scenario::Scenario;
 
@@ -38,6 +40,8 @@ pub(crate) struct Judgement {
     /// Each failure, as a sentence without a full stop. Empty if the run was clean.
     pub(crate) failures: Vec<String>,
     pub(crate) violations: Vec<Violation>,
+    /// The violations that the history checker does not know.
+    pub(crate) data_violations: Vec<DataViolation>,
     /// The violations that are excused because a fault broke an assumption.
     pub(crate) excused: Vec<Violation>,
     /// Each planned part of the run that did not take place, as a sentence without a full stop.
@@ -50,6 +54,15 @@ pub(crate) struct Judgement {
     /// For each fault, how long it took until the next lock was acquired: measured once from the
     /// fault's start, and once from its healing.
     pub(crate) recoveries: Vec<RecoveryTimes>,
+}
+
+/// A violation that shows in the data that the locks protect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DataViolation {
+    /// The name of the kind in report.json.
+    pub(crate) kind: &'static str,
+    pub(crate) at: Option<u64>,
+    pub(crate) text: String,
 }
 
 /// The overall outcome of a run.
@@ -100,17 +113,17 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
         .and(check_progress(log, guarantees))
         .and(leftovers::check_leaked_keys(log, guarantees))
         .excusing(&breaches);
-    let mut wrong: Vec<String> = verdict
-        .violations()
-        .iter()
-        .map(|violation| violation.since(log.began_at))
-        .collect();
+    let data_violations = find_data_violations(log);
+    let violations = verdict.violations().iter();
+    let mut wrong: Vec<String> = violations.map(|one| one.since(log.began_at)).collect();
+    wrong.extend(data_violations.iter().map(|one| one.text.clone()));
     wrong.extend(describe_term_regressions(log));
     wrong.extend(log.errors.iter().cloned());
     let availability = Availability::of(log);
     Judgement {
         failures: wrong,
         violations: verdict.violations().to_vec(),
+        data_violations,
         excused: verdict.excused().to_vec(),
         counts: count_events(log),
         untested: plan_coverage::describe_untested_parts(log, scenario),
@@ -129,6 +142,28 @@ impl Judgement {
             (true, true) => RunVerdict::Clean,
         }
     }
+}
+
+/// Returns the failure of the user's check, and the updates that the tool's store has lost.
+fn find_data_violations(log: &RunLog) -> Vec<DataViolation> {
+    let check = log.service.check_failure().map(|text| DataViolation {
+        kind: "check",
+        at: None,
+        text,
+    });
+    let writes = log.writes.iter();
+    let lost = writes.filter(|write| write.outcome == WriteOutcome::LostUpdate);
+    let lost = lost.map(|write| DataViolation {
+        kind: "lost_update",
+        at: Some(write.at),
+        text: format!(
+            "an update of {} was lost at {:.3} s: another client wrote between the read and the write of client {}",
+            resource_name(write.resource),
+            Duration::from_nanos(write.at.saturating_sub(log.began_at)).as_secs_f64(),
+            write.client,
+        ),
+    });
+    check.into_iter().chain(lost).collect()
 }
 
 fn client_name(client: usize) -> String {
@@ -242,7 +277,7 @@ fn store_writes(log: &RunLog) -> Vec<Write> {
         resource: resource_name(write.resource),
         fencing_token: write.fencing_token,
         at: write.at,
-        answer: write.answer,
+        answer: write.outcome.answer(),
     });
     writes.collect()
 }
@@ -283,7 +318,7 @@ fn count_events(log: &RunLog) -> Counts {
     let answered = |answer: Answer| {
         log.writes
             .iter()
-            .filter(move |write| write.answer == answer)
+            .filter(move |write| write.outcome.answer() == answer)
     };
     Counts {
         sections: log.acquired_lock_count(),

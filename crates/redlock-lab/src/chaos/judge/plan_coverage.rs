@@ -1,7 +1,7 @@
 //! The coverage check: finds the planned parts of a run that did not take place. A run without
 //! violations proves nothing about what it did not exercise.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use redlock_testing::Nemesis;
@@ -9,6 +9,7 @@ use redlock_testing::Nemesis;
 use super::super::plan::FaultOrigin;
 use super::super::run_log::{FailedWait, Hold, RunLog};
 use super::super::scenario::{Fault, FaultKind, Position, Scenario, Timing, fault_phase_end};
+use super::service_coverage::{describe_untested_service, why_aim_missed};
 
 /// Describes each planned part of the run that did not take place, as a sentence without a full
 /// stop.
@@ -16,7 +17,7 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
     if !log.abort_reasons.is_empty() {
         return log.abort_reasons.clone();
     }
-    let mut untested = Vec::new();
+    let mut untested = describe_untested_service(log, scenario);
     if scenario.faults.is_empty() && scenario.random.is_none() {
         untested.push("the scenario names no fault".to_owned());
     }
@@ -48,9 +49,10 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
     }
     if log.acquired_lock_count() == 0 {
         untested.push("nobody ever had a lock".to_owned());
-    } else if log.increments == 0 && !is_contended(log) {
+    } else if log.increments == 0 && scenario.instances == 0 && !is_contended(log) {
         // A run without contention has not tested mutual exclusion. Runs that increment the shared
-        // counter are exempt, because they are judged by the counter's value.
+        // counter are exempt, because they are judged by the counter's value. So are runs whose
+        // subject is a service.
         untested.push("no client ever wanted a lock that another one had".to_owned());
     }
     untested
@@ -87,11 +89,25 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
         Timing::Once { at } | Timing::Repeated { at, .. } => at,
         Timing::Random => Duration::ZERO,
     };
-    let acts = fault.action_count(scenario.nodes.len(), scenario.clients);
+    let acts = fault.action_count(scenario.nodes.len(), scenario.exposed_clients().len());
     let most = played.into_values().max().unwrap_or(0);
     let end = fault_phase_end(scenario.duration);
     let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
+    if let Some(aim) = &fault.aim
+        && at < end.min(ran)
+    {
+        // A service without any lock is reported once, and not for each fault.
+        let why = why_aim_missed(log, number, aim);
+        let why = why.filter(|_| !log.service.locks.holds().is_empty());
+        return why.map(|why| format!("{what} {why}"));
+    }
+    let overdue = count_overdue_repetitions(log, number);
     match most {
+        // One overdue repetition only means that the last one was too close to the end.
+        _ if overdue > 1 || overdue == 1 && most == 0 => Some(format!(
+            "{what} missed {overdue} of its turns, because faults piled up: applying and healing \
+             them took longer than the scenario allows"
+        )),
         _ if acts == 0 => Some(format!(
             "{what} was not played: there are too few for a minority"
         )),
@@ -108,6 +124,14 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
             "{what} hit at most {most} of {acts} at once: something else was done to the others"
         )),
     }
+}
+
+/// Counts the repetitions of a scheduled fault that were still waiting for earlier faults when the
+/// fault phase ended.
+fn count_overdue_repetitions(log: &RunLog, number: usize) -> usize {
+    let origins = log.overdue_faults.iter();
+    let own = origins.filter(|origin| origin.scheduled_fault() == Some(number));
+    own.collect::<BTreeSet<_>>().len()
 }
 
 /// Whether any client ever wanted a lock while another client held it.

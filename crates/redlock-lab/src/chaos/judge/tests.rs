@@ -1,10 +1,12 @@
 //! Judgements of made-up runs. Times are milliseconds since the run began.
 
-use redlock_testing::{ClientFault, ClockStep, Data, Nemesis};
+use redlock_testing::{ClockStep, Data, Nemesis};
 
 use super::super::event::{Event, EventKind, MissReason, Sharing};
+use super::super::fenced_store::{FencedStore, Stamping};
 use super::super::plan::{FaultAction, FaultOrigin};
 use super::super::run_log::AppliedFault;
+use super::super::scenario::ClientFault;
 use super::*;
 use crate::unavailable_node_report::UnavailableNode;
 
@@ -106,6 +108,7 @@ fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
         action: act,
         name: "pause",
         origin: FaultOrigin::Random,
+        aimed_at: None,
         at: at(from),
         applied_at: at(from),
         healed_at: Some(at(healed)),
@@ -335,6 +338,42 @@ fn what_a_late_writer_gets_is_counted() {
         ..
     } = judged(&log).counts;
     assert_eq!((writes, stale_writes, late_writes), (2, 1, 1));
+}
+
+/// The first holder is late, and writes between the read and the write of the second holder.
+#[test]
+fn a_store_that_stamps_only_writes_loses_an_update() {
+    let lost_updates = |stamping| {
+        let mut log = run(2);
+        log.store = FencedStore::new(stamping);
+        acquire(&mut log, 0, [0, 10, 3_000], 1);
+        acquire(&mut log, 1, [0, 3_600, 6_600], 2);
+        say(&mut log, 0, 3_650, EventKind::Write);
+        say(&mut log, 1, 3_700, EventKind::Write);
+        wrong(&log)
+    };
+    assert_eq!(lost_updates(Stamping::OnRead), [""; 0]);
+    let lost = "an update of chaos:0 was lost at 3.700 s: another client wrote between the read and \
+                the write of client 1";
+    assert_eq!(lost_updates(Stamping::OnWrite), [lost]);
+}
+
+#[test]
+fn faults_that_piled_up_have_not_been_tested() {
+    let fault = "[[fault]]\nnemesis = 'pause'\nevery = '9s'\nfor = '1s'";
+    let scenario = Scenario::of_text(&format!("about = 'x'\nduration = '60s'\n{fault}"));
+    let origin = |repetition| FaultOrigin::Scheduled {
+        fault: 0,
+        repetition,
+    };
+    let mut log = run(1);
+    hit(&mut log, node(0, Nemesis::Pause), 1_000, 59_000);
+    log.faults[0].origin = origin(0);
+    for (repetition, is_told) in [(1, false), (2, true)] {
+        log.overdue_faults.push(origin(repetition));
+        let untested = judge_run(&log, &promise(), &scenario).untested;
+        assert_eq!(untested.concat().contains("piled up"), is_told);
+    }
 }
 
 #[test]

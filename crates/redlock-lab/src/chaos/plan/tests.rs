@@ -32,10 +32,7 @@ fn random_faults_leave_a_majority_and_are_many() {
             let at_once: BTreeSet<usize> = plan
                 .iter()
                 .filter(|other| other.at <= one.at && Some(one.at) < other.until)
-                .filter_map(|other| match other.action {
-                    FaultAction::Node { node, .. } => Some(node),
-                    FaultAction::Client { .. } => None,
-                })
+                .filter_map(|other| other.action.node())
                 .collect();
             assert!(at_once.len() <= 2, "{plan:#?}");
         }

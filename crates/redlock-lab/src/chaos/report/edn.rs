@@ -106,7 +106,7 @@ fn hold_history_lines(hold: &Hold, process: usize) -> Vec<Line> {
 /// Returns the invocation and completion of a write to the store. The store's `:key` differs from
 /// the lock's, because it is a separate object.
 fn write_history_lines(written: &StoreWrite, process: usize) -> [Line; 2] {
-    let kind = match written.answer {
+    let kind = match written.outcome.answer() {
         Answer::Accepted => "ok",
         Answer::Refused => "fail",
     };

@@ -7,7 +7,8 @@ use redlock_console::output::{escaped, short};
 use redlock_testing::history::Violation;
 
 use super::text::pluralize;
-use super::{ReportData, chart, timeline};
+use super::timeline::LockRows;
+use super::{ReportData, chart, service, timeline};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::{Counts, RunVerdict};
 use crate::chaos::plan::FaultAction;
@@ -32,14 +33,16 @@ pub(super) fn render(data: ReportData<'_>) -> String {
          <style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n\
          <header><p class=\"badge {class}\">{verdict}</p><h1>redlock chaos: {name}</h1>\
          <p class=\"about\">{about}</p><p class=\"setup\">{setup}</p></header>\n\
-         {wrong}{figures}\n<h2>Timeline</h2>\n{legend}\n{timeline}\n\
+         {wrong}{figures}\n<h2>Timeline</h2>\n{legend}\n{timeline}\n{hits}{output}\
          <h2>Time to get a lock</h2>\n{chart_legend}\n{chart}\n\
          {denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
         about = escaped(&run.scenario.about),
         setup = escaped(&describe_setup(data)),
         wrong = failures_section(data),
         figures = render_key_figures(data),
-        legend = LEGEND,
+        legend = legend(data),
+        hits = service::hits_section(data),
+        output = service::output_section(data),
         timeline = timeline::render(data),
         chart_legend = CHART_LEGEND,
         chart = chart::render(data),
@@ -53,13 +56,20 @@ pub(super) fn render(data: ReportData<'_>) -> String {
 const LEGEND: &str = "<p class=\"legend\"><b>Nodes</b> <i class=\"up\"></i>up <i class=\"down\"></i>down \
                       <i class=\"paused\"></i>paused <i class=\"cut\"></i>cut off <i class=\"link\"></i>bad link \
                       <i class=\"memory\"></i>out of memory <i class=\"clock\"></i>wrong clock \
-                      <i class=\"quarantined\"></i>quarantined \
+                      <i class=\"quarantined\"></i>quarantined <i class=\"command\"></i>your command \
                       <b>Clients</b> <i class=\"holding\"></i>holding <i class=\"waiting\"></i>waiting \
                       <i class=\"lost\"></i>lost <i class=\"down\"></i>dead <i class=\"way cut\"></i>cut off from nodes \
                       <i class=\"way link\"></i>bad link to nodes <i class=\"violation\"></i>violation</p>";
 
 const CHART_LEGEND: &str = "<p class=\"legend\"><i class=\"line p50\"></i>median <i class=\"line p99\"></i>99 % \
                             <i class=\"line slowest\"></i>slowest <span>of the locks that are held briefly</span></p>";
+
+fn legend(data: ReportData<'_>) -> String {
+    if data.log.service.instances.is_empty() {
+        return LEGEND.to_owned();
+    }
+    LockRows::of(data).legend() + LEGEND
+}
 
 fn describe_setup(data: ReportData<'_>) -> String {
     let ReportData { run, log, .. } = data;
@@ -69,13 +79,33 @@ fn describe_setup(data: ReportData<'_>) -> String {
         run.node_source.name(),
         run.guarantees.quorum,
         run.guarantees.ttl,
-        pluralize(log.clients.len(), "client"),
+        match log.service.instances.len() {
+            0 => pluralize(log.clients.len(), "client"),
+            instances => format!(
+                "{} of the service, {} of the tool",
+                pluralize(instances, "instance"),
+                pluralize(log.clients.len(), "client")
+            ),
+        },
         data.seconds_since_start(log.ended_at),
         run.seed
     )
 }
 
 fn render_key_figures(data: ReportData<'_>) -> String {
+    let figures = if data.log.service.instances.is_empty() {
+        key_figures_of_clients(data)
+    } else {
+        service::key_figures(data)
+    };
+    let mut text = String::from("<dl class=\"figures\">");
+    for (value, what) in figures {
+        let _ = write!(text, "<div><dd>{value}</dd><dt>{what}</dt></div>");
+    }
+    text + "</dl>"
+}
+
+fn key_figures_of_clients(data: ReportData<'_>) -> Vec<(String, &'static str)> {
     let judgement = data.judgement;
     let Counts {
         sections,
@@ -96,7 +126,7 @@ fn render_key_figures(data: ReportData<'_>) -> String {
     } else {
         "leases lost, all told in time"
     };
-    let figures = [
+    vec![
         (with_thousands_separators(sections), "locks"),
         (with_thousands_separators(faults), "faults"),
         (
@@ -114,25 +144,26 @@ fn render_key_figures(data: ReportData<'_>) -> String {
             with_thousands_separators(stale_writes),
             "late writes refused by their token",
         ),
-    ];
-    let mut text = String::from("<dl class=\"figures\">");
-    for (value, what) in figures {
-        let _ = write!(text, "<div><dd>{value}</dd><dt>{what}</dt></div>");
-    }
-    text.push_str("</dl>");
-    text
+    ]
 }
 
 fn failures_section(data: ReportData<'_>) -> String {
-    let section = |class: &str, title: &str, texts: &[String]| match texts {
+    let section = |class: &str, title: &str, texts: &[String], details: &str| match texts {
         [] => String::new(),
         texts => format!(
-            "<section class=\"{class}\"><h2>{title}</h2>{}</section>\n",
+            "<section class=\"{class}\"><h2>{title}</h2>{}{details}</section>\n",
             render_expandable_list(texts)
         ),
     };
-    let wrong = section("wrong", "What is wrong", &data.judgement.failures);
-    wrong + &section("untested", "What was not tested", &data.judgement.untested)
+    let check = service::failed_check_section(data);
+    let wrong = section("wrong", "What is wrong", &data.judgement.failures, &check);
+    wrong
+        + &section(
+            "untested",
+            "What was not tested",
+            &data.judgement.untested,
+            "",
+        )
 }
 
 /// Renders the table of clients that could not acquire a lock.
@@ -225,7 +256,7 @@ fn faults_section(data: ReportData<'_>) -> String {
         };
         let breaks = match &applied.action {
             FaultAction::Node { nemesis, .. } => run.guarantees.assumption_broken_by(nemesis),
-            FaultAction::Client { .. } => None,
+            FaultAction::Client { .. } | FaultAction::Command { .. } => None,
         };
         let after = |time: Option<Duration>| time.map_or_else(|| "never".to_owned(), short);
         let _ = write!(

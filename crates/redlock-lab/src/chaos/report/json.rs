@@ -6,7 +6,7 @@ use std::ops::Range;
 use redlock_testing::history::{Section, Violation};
 use serde_json::{Map, Value, json};
 
-use super::ReportData;
+use super::{ReportData, service};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::RunVerdict;
 use crate::chaos::plan::FaultAction;
@@ -37,6 +37,13 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
             "why": denied.why,
         })
     });
+    let mut violations = violations_as_json(data, &judgement.violations);
+    violations.extend(judgement.data_violations.iter().map(|violation| {
+        let at = violation
+            .at
+            .map(|at| round_to_micros(data.seconds_since_start(at)));
+        json!({ "kind": violation.kind, "at": at, "holds": [], "text": violation.text })
+    }));
     json!({
         "schema": SCHEMA_VERSION,
         "verdict": match judgement.verdict() {
@@ -46,7 +53,7 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
         },
         "untested": judgement.untested,
         "wrong": judgement.failures,
-        "violations": violations_as_json(data, &judgement.violations),
+        "violations": violations,
         "excused": violations_as_json(data, &judgement.excused),
         "scenario": run.scenario.name,
         "about": run.scenario.about,
@@ -78,6 +85,8 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
             "max": judgement.latency.percentile(100).as_secs_f64(),
         },
         "faults": faults_as_json(data),
+        "instances": service::instances_as_json(data),
+        "check": service::check_as_json(data),
     })
 }
 
@@ -151,13 +160,21 @@ fn faults_as_json(data: ReportData<'_>) -> Vec<Value> {
                     .map(|assumption| assumption.to_string()),
             ),
             FaultAction::Client { client, .. } => (None, Some(*client), None),
+            FaultAction::Command { node, .. } => (*node, None, None),
         };
+        let instance = client.and_then(|client| log.instance_of(client));
+        let hit = log.hit_by(applied);
+        let successor = hit.and_then(|hit| hit.successor);
         json!({
             "what": log.describe_fault(&applied.action, applied.name),
             "nemesis": applied.name,
             "name": log.victim_name(&applied.action),
             "node": node,
-            "client": client,
+            "client": client.filter(|_| instance.is_none()),
+            "instance": instance,
+            "lock": hit.map(|hit| &hit.hold.lock),
+            "taken_by": successor.map(|next| next.instance),
+            "taken_at": successor.map(|next| round_to_micros(data.seconds_since_start(next.from))),
             "at": round_to_micros(data.seconds_since_start(applied.at)),
             "applied_at": round_to_micros(data.seconds_since_start(applied.applied_at)),
             "healed_at": applied.healed_at.map(|at| round_to_micros(data.seconds_since_start(at))),

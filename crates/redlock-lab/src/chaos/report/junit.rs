@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use redlock_console::output::escaped;
 
-use super::ReportData;
+use super::{ReportData, service};
 
 pub(super) fn render(data: ReportData<'_>) -> String {
     let ReportData {
@@ -35,6 +35,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
             reasons
                 .iter()
                 .for_each(|reason| xml.push_str(&format!("{}\n", escaped(reason))));
+            for line in service::output_lines(data) {
+                let _ = writeln!(xml, "{}", escaped(&line));
+            }
             let _ = write!(xml, "again: {}</{element}>", escaped(&run.command));
         }
         xml.push_str("</testcase>\n");

@@ -6,6 +6,7 @@ mod edn;
 mod html_page;
 mod json;
 mod junit;
+mod service;
 mod text;
 mod time_axis;
 mod timeline;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redlock_console::output::short;
 
-use super::ReportData;
+use super::{ReportData, service};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::{Counts, RunVerdict, Starvation};
 
@@ -86,6 +86,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     if !starvation.is_empty() {
         text.push_str("  clients that could not acquire a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
+    }
+    for line in service::summary_lines(data) {
+        let _ = writeln!(text, "  {line}");
     }
     match judgement.verdict() {
         RunVerdict::Clean => {

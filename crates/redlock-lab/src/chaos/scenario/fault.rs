@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redlock_testing::{ClientFault, Clients, ClockStep, Data, FaultDuration, Link, Nemesis};
+use redlock_testing::{Clients, ClockStep, Data, FaultDuration, Link, Nemesis};
 use toml::de::DeValue;
 
 use super::toml_reader::{Position, TableReader, format_value, spelling_suggestion};
@@ -21,9 +21,45 @@ pub(crate) struct Fault {
     /// The duration of the fault, or `None` for a momentary fault.
     pub(crate) duration: Option<DurationRange>,
     pub(crate) timing: Timing,
+    /// Set if the fault waits for an instance that holds a lock.
+    pub(crate) aim: Option<Aim>,
 }
 
-/// The effect of a fault, grouped by what it acts on: nodes, network routes or clients.
+/// The holder that a fault with `when = "holding"` waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Aim {
+    /// A text that the name of the lock contains. Empty for any lock.
+    pub(crate) lock: String,
+    pub(crate) until: Until,
+}
+
+/// When an aimed fault is healed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Until {
+    /// When its duration has elapsed.
+    Elapsed,
+    /// When another instance has taken the lock, and then its duration has elapsed.
+    Taken,
+}
+
+/// A fault of a client or of an instance of the service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientFault {
+    Pause,
+    Kill,
+    /// The client is cut off from all nodes.
+    Cut,
+}
+
+/// A fault that consists of the user's shell commands. Without `undo`, it is momentary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FaultCommand {
+    pub(crate) run: String,
+    pub(crate) undo: Option<String>,
+}
+
+/// The effect of a fault, grouped by what it acts on: nodes, network routes, clients, or
+/// whatever a command of the user acts on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FaultKind {
     /// A fault of nodes. A network fault of this kind affects all clients.
@@ -34,6 +70,7 @@ pub(crate) enum FaultKind {
         link: Link,
     },
     Client(ClientFault),
+    Command(FaultCommand),
 }
 
 /// How the victims of a fault are selected: from an explicit list, or by count.
@@ -41,6 +78,8 @@ pub(crate) enum FaultKind {
 pub(crate) enum Victims {
     Listed(Vec<usize>),
     Drawn(VictimCount),
+    /// The fault is a command that names no nodes.
+    Unknown,
 }
 
 /// A number of nodes or clients, given either absolutely or relative to their total.
@@ -68,6 +107,26 @@ pub(crate) enum Timing {
     },
     /// The fault is drawn at random times from the scenario's `[random]` pool.
     Random,
+}
+
+impl ClientFault {
+    /// Returns the fault of the client's processes, or `None` for a fault of its network.
+    pub(crate) fn signal(self) -> Option<redlock_testing::ClientFault> {
+        match self {
+            Self::Pause => Some(redlock_testing::ClientFault::Pause),
+            Self::Kill => Some(redlock_testing::ClientFault::Kill),
+            Self::Cut => None,
+        }
+    }
+
+    /// Returns the state of the victim as a participle.
+    pub(crate) fn participle(self) -> &'static str {
+        match self {
+            Self::Pause => "paused",
+            Self::Kill => "killed",
+            Self::Cut => "cut off",
+        }
+    }
 }
 
 impl VictimCount {
@@ -187,12 +246,20 @@ const NEMESES: &[(&str, FaultKind)] = &[
     ("script-flush", FaultKind::Node(Nemesis::ScriptFlush)),
     ("pause-client", FaultKind::Client(ClientFault::Pause)),
     ("kill-client", FaultKind::Client(ClientFault::Kill)),
+    ("cut-client", FaultKind::Client(ClientFault::Cut)),
+    (
+        "command",
+        FaultKind::Command(FaultCommand {
+            run: String::new(),
+            undo: None,
+        }),
+    ),
 ];
 
 const DATA: &[(&str, Data)] = &[("kept", Data::Kept), ("lost", Data::Lost)];
 
 /// The fields that a fault table can have, over all kinds of fault.
-const FIELDS: [&str; 14] = [
+const FIELDS: [&str; 19] = [
     "nemesis",
     "at",
     "every",
@@ -207,6 +274,11 @@ const FIELDS: [&str; 14] = [
     "bytes_per_second",
     "by",
     "ppm",
+    "run",
+    "undo",
+    "when",
+    "until",
+    "lock",
 ];
 
 /// The limits that a fault is validated against: the available nodes and clients, and the end of
@@ -268,20 +340,26 @@ fn read_fault(
     let what = format!("the nemesis {name:?}");
     let kind = read_parameters(kind, &mut fields, &what, limits);
     let one = VictimCount::Number(1);
-    let reach = if let FaultKind::Client(_) = kind {
-        Victims::Drawn(fields.read_or_default("clients", one, |value| {
+    let can_aim = matches!(kind, FaultKind::Client(_)) && !matches!(timing, Timing::Random);
+    let aim = can_aim.then(|| read_aim(&mut fields)).flatten();
+    let nodes = |value: &DeValue<'_>| Victims::parse(value, limits.nodes);
+    let reach = match kind {
+        FaultKind::Client(_) if aim.is_some() => Victims::Drawn(one),
+        FaultKind::Client(_) => Victims::Drawn(fields.read_or_default("clients", one, |value| {
             VictimCount::parse(value, limits.clients)
-        }))
-    } else {
-        fields.read_or_default("nodes", Victims::Drawn(one), |value| {
-            Victims::parse(value, limits.nodes)
-        })
+        })),
+        FaultKind::Command(_) => fields.read_or_default("nodes", Victims::Unknown, nodes),
+        FaultKind::Node(_) | FaultKind::Route { .. } => {
+            fields.read_or_default("nodes", Victims::Drawn(one), nodes)
+        }
     };
     let lasts = match &kind {
         FaultKind::Node(nemesis) if nemesis.span() == FaultDuration::Momentary => None,
-        FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {
-            fields.read_required("for", &what, values::parse_duration_range)
-        }
+        FaultKind::Command(FaultCommand { undo: None, .. }) => None,
+        FaultKind::Node(_)
+        | FaultKind::Route { .. }
+        | FaultKind::Client(_)
+        | FaultKind::Command(_) => fields.read_required("for", &what, values::parse_duration_range),
     };
     fields.reject_unread_fields_with(&FIELDS, |field| {
         Some(match (field, timing) {
@@ -289,6 +367,14 @@ fn read_fault(
             ("at" | "every", Timing::Random) => {
                 format!("{field}: is for [[fault]]; [random] has its own")
             }
+            ("when" | "until" | "lock", _) if can_aim => {
+                format!("{field}: needs when = \"holding\"")
+            }
+            ("when" | "until" | "lock", _) => {
+                format!("{field}: is for pause-client, kill-client and cut-client in a [[fault]]")
+            }
+            ("clients", _) if aim.is_some() => "clients: an aimed fault hits one holder".to_owned(),
+            ("for", _) if matches!(kind, FaultKind::Command(_)) => "for: needs undo".to_owned(),
             (_, Timing::Once { .. } | Timing::Repeated { .. } | Timing::Random) => {
                 format!("{field}: {what} has no {field}")
             }
@@ -301,6 +387,17 @@ fn read_fault(
         victims: reach,
         duration: lasts.map(|(lasts, _)| lasts),
         timing,
+        aim,
+    })
+}
+
+/// Reads the fields of an aimed fault. Returns `None` if the fault is not aimed.
+fn read_aim(fields: &mut TableReader<'_, '_>) -> Option<Aim> {
+    fields.read_optional("when", values::keyword_parser(&[("holding", ())]))?;
+    let until = values::keyword_parser(&[("taken", Until::Taken)]);
+    Some(Aim {
+        lock: fields.read_or_default("lock", String::new(), values::parse_string),
+        until: fields.read_or_default("until", Until::Elapsed, until),
     })
 }
 
@@ -352,6 +449,11 @@ fn read_parameters(
                 None if link == Link::Cut => return FaultKind::Node(Nemesis::Cut),
                 None => {}
             }
+        }
+        FaultKind::Command(FaultCommand { run, undo }) => {
+            fields.read_into("run", what, run, values::parse_string);
+            let given = fields.read_optional("undo", values::parse_string);
+            *undo = given.map(|(text, _)| text);
         }
         FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => {}
     }

@@ -7,6 +7,7 @@ mod values;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,10 +19,13 @@ use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
 use self::fault::FaultLimits;
-pub(crate) use self::fault::{Fault, FaultKind, Timing, VictimCount, Victims};
+pub(crate) use self::fault::{
+    Aim, ClientFault, Fault, FaultCommand, FaultKind, Timing, Until, VictimCount, Victims,
+};
 pub(crate) use self::toml_reader::{Position, ScenarioError};
 use self::toml_reader::{SourceFile, TableReader};
 pub(crate) use self::values::DurationRange;
+use super::fenced_store::Stamping;
 
 /// A run ends with a fault-free phase, in which clients have to acquire locks again. That phase
 /// takes a fifth of the run, but at most this long.
@@ -32,6 +36,8 @@ const FAULT_FREE_DIVISOR: u32 = 5;
 const NODES_MAX: usize = 31;
 /// The maximum number of clients. Each client is a process with a connection to every node.
 pub(crate) const CLIENTS_MAX: usize = redlock_testing::MAX_CLIENTS;
+/// The maximum number of instances of a service. The tool needs one client of its own.
+pub(crate) const INSTANCES_MAX: usize = CLIENTS_MAX - 1;
 /// The maximum number of resources of each kind: briefly held and long-held. With more resources,
 /// locks would never be contended. The long-held resources are numbered from this value upwards.
 const RESOURCES_MAX: usize = super::event::FIRST_LONG_RESOURCE;
@@ -47,10 +53,10 @@ macro_rules! ready {
 }
 
 /// The built-in scenarios, as pairs of name and TOML text.
-pub(super) const BUILT_IN: [(&str, &str); 15] = ready! {
+pub(super) const BUILT_IN: [(&str, &str); 16] = ready! {
     "minority-down" "rolling-restart" "majority-outage" "flapping-node" "partitioned-client" "slow-node"
     "clock-step" "clocks-in-turn" "amnesia" "paused-writer" "paused-acquirer" "delayed-network"
-    "jumping-clocks" "lost-locks" "random"
+    "jumping-clocks" "lost-locks" "service" "random"
 };
 
 /// A parsed and validated scenario.
@@ -63,6 +69,9 @@ pub(crate) struct Scenario {
     pub(crate) durability: Durability,
     pub(crate) duration: Duration,
     pub(crate) clients: usize,
+    /// The number of instances of the user's service; 0 for a run without a service.
+    pub(crate) instances: usize,
+    pub(crate) stamping: Stamping,
     pub(crate) work: Workload,
     /// The scenario's lock settings. The user's own settings override them.
     pub(crate) settings: Vec<SettingAssignment>,
@@ -87,9 +96,20 @@ pub(crate) struct Overrides {
     /// The names of the nodes, if the command line determines them instead of the scenario.
     pub(crate) nodes: Option<Vec<String>>,
     pub(crate) clients: Option<usize>,
+    pub(crate) instances: InstanceCount,
     pub(crate) duration: Option<Duration>,
     /// The names of the faults to exclude.
     pub(crate) without: Vec<String>,
+}
+
+/// The number of instances, as far as the command line determines it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum InstanceCount {
+    /// The run has no service.
+    #[default]
+    None,
+    OfScenario,
+    Exactly(usize),
 }
 
 /// The clients' workload: which locks they acquire, how often, and for how long.
@@ -220,6 +240,15 @@ impl Scenario {
         self.faults.iter().chain(random)
     }
 
+    /// Returns the numbers of the clients that client faults hit: the instances of the service,
+    /// which are numbered after the tool's own clients, or else these clients.
+    pub(crate) fn exposed_clients(&self) -> Range<usize> {
+        match self.instances {
+            0 => 0..self.clients,
+            instances => self.clients..self.clients + instances,
+        }
+    }
+
     /// Returns a client builder with the scenario's settings. The user's settings are applied on
     /// top.
     pub(crate) fn client_builder(&self) -> RedlockBuilder {
@@ -251,6 +280,12 @@ pub(crate) fn local_node_name(node: usize) -> String {
 const DURABILITIES: &[(&str, Durability)] = &[
     ("always", Durability::Always),
     ("volatile", Durability::Volatile),
+];
+
+const STAMPINGS: &[(&str, Stamping)] = &[
+    ("read", Stamping::OnRead),
+    ("write", Stamping::OnWrite),
+    ("never", Stamping::Never),
 ];
 
 fn parse_scenario(
@@ -312,6 +347,15 @@ fn read_scenario(
     });
     let own_clients = fields.read_or_default("clients", 8, values::integer_parser(1, CLIENTS_MAX));
     let clients = given.clients.unwrap_or(own_clients);
+    let own_instances =
+        fields.read_or_default("instances", 1, values::integer_parser(1, INSTANCES_MAX));
+    let instances = match given.instances {
+        InstanceCount::None => 0,
+        InstanceCount::OfScenario => own_instances,
+        InstanceCount::Exactly(count) => count,
+    };
+    let stamping = values::keyword_parser(STAMPINGS);
+    let stamping = fields.read_or_default("stamp", Stamping::default(), stamping);
     // Validate fault times against the file's duration or `--duration`, whichever is longer.
     // Shortening a run is then no error: the verdict lists the faults that were cut off as
     // untested.
@@ -323,7 +367,8 @@ fn read_scenario(
     let end = longest.map_or(Duration::MAX, fault_phase_end);
     let limits = FaultLimits {
         nodes: &nodes,
-        clients,
+        // A fault of more clients than there are instances hits all instances.
+        clients: clients.max(instances),
         end,
     };
     let work = fields
@@ -348,6 +393,8 @@ fn read_scenario(
         durability,
         duration: given.duration.unwrap_or(duration?.0),
         clients,
+        instances,
+        stamping,
         work,
         settings,
         faults,

@@ -103,6 +103,28 @@ fn a_mistake_is_told_with_what_is_wrong_and_where() {
             "[random]\nevery = \"1s\"\n[[random.fault]]\nnemesis = \"flush\"\nat = \"1s\"",
             "at: is for [[fault]]",
         ),
+        (
+            "[[fault]]\nnemesis = \"pause\"\nfor = \"1s\"\nwhen = \"holding\"",
+            "when: is for pause-client, kill-client and cut-client in a [[fault]]",
+        ),
+        (
+            "[[fault]]\nnemesis = \"pause-client\"\nfor = \"1s\"\nuntil = \"taken\"",
+            "until: needs when = \"holding\"",
+        ),
+        (
+            "[[fault]]\nnemesis = \"cut-client\"\nfor = \"1s\"\nwhen = \"holding\"\nclients = 2",
+            "clients: an aimed fault hits one holder",
+        ),
+        ("[[fault]]\nnemesis = \"command\"", "needs run"),
+        (
+            "[[fault]]\nnemesis = \"command\"\nrun = \"a\"\nundo = \"b\"",
+            "needs for",
+        ),
+        (
+            "[[fault]]\nnemesis = \"command\"\nrun = \"a\"\nfor = \"1s\"",
+            "for: needs undo",
+        ),
+        ("instances = 64", "between 1 and 63"),
         ("[settings]\nnodes = [\"a\"]", "settings.nodes"),
         ("[settings]\nttl = \"3\"", "t.toml:4:7: settings.ttl: "),
         ("nodes = ", "t.toml:3:9: not TOML"),

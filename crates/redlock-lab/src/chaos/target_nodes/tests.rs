@@ -7,7 +7,12 @@ fn errors_call_a_node_by_its_name() {
     let urls = ["redis://10.0.0.1", "redis://10.0.0.2:7000"]
         .map(str::to_owned)
         .to_vec();
-    let targets = Targets::open(&NodeSource::Urls(urls), &Scenario::of_text(text), 1).unwrap();
+    let targets = Targets::open(
+        &NodeSource::Urls(urls),
+        &Scenario::of_text(text),
+        InstanceRoute::Proxied,
+    )
+    .unwrap();
     let named = |error: &str| targets.with_node_name(error.to_owned());
     assert_eq!(
         named("node 1 refused EVAL: NOPERM"),

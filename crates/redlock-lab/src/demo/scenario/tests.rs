@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::chaos::plan::{self, FaultAction, PlannedFault};
+use crate::chaos::plan::{self, PlannedFault};
 
 fn plan(nodes: usize, seed: u64) -> Vec<PlannedFault> {
     plan::plan_faults(&draw_scenario(nodes, 8, seed), Duration::ZERO, seed)
@@ -26,10 +26,7 @@ fn check(nodes: usize, plan: &[PlannedFault]) {
         BTreeSet::from([one.name, other.name]),
         BTreeSet::from(["kill", "pause"])
     );
-    let [first, second] = [one, other].map(|planned| match &planned.action {
-        FaultAction::Node { node, .. } => *node,
-        FaultAction::Client { .. } => panic!("{plan:?}"),
-    });
+    let [first, second] = [one, other].map(|planned| planned.action.node().unwrap());
     assert!(
         first != second && first < nodes && second < nodes,
         "{plan:?}"

@@ -1,5 +1,7 @@
-//! The event loop of a run: starts the clients, applies and heals faults, records events, and scans
-//! the nodes for leaked keys.
+//! The event loop of a run: starts the clients and the service, applies and heals faults, records
+//! events, and scans the nodes for leaked keys.
+
+mod injection;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -11,19 +13,23 @@ use std::time::Duration;
 
 use redlock_console::signals::Signals;
 use redlock_console::{Failure, clock};
-use redlock_testing::ClientFault;
 use rustix::process::Signal;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::aim::Aimer;
 use super::client_processes::{ClientMessage, ClientProcesses};
 use super::event::EventKind;
-use super::plan::{self, FaultAction, PlannedFault};
+use super::fault_queue::FaultQueue;
+use super::fenced_store::FencedStore;
+use super::plan::{self, PlannedFault};
 use super::progress::Progress;
 use super::run_log::RunLog;
 use super::scenario::fault_phase_end;
+use super::service::log::CheckOutcome;
+use super::service::{OutputWriter, Service, ServiceEvent, ServiceSetup};
 use super::target_nodes::{self, ObservedKey};
-use super::user_program::Program;
 use super::{Run, leftover_keys};
 
 /// How often the runner checks for due faults and updates the progress display.
@@ -49,8 +55,9 @@ pub(crate) struct Setup {
     pub(crate) earlier_values: BTreeSet<String>,
     /// The file to which the clients' events are written.
     pub(crate) history: Option<PathBuf>,
-    /// The user's own program, which runs from the start of the fault phase to the end of the run.
-    pub(crate) program: Option<Program>,
+    /// The user's service, which runs from the start of the fault phase to the end of the run.
+    pub(crate) service: ServiceSetup,
+    pub(crate) output: OutputWriter,
 }
 
 /// How many times the shared counter must be incremented. The run continues beyond its planned
@@ -71,19 +78,20 @@ pub(crate) struct Runner<'a> {
     pub(crate) log: RunLog,
     progress: Progress,
     processes: Option<ClientProcesses>,
+    service: Arc<Service>,
+    service_events: mpsc::Receiver<ServiceEvent>,
     history: Option<std::io::BufWriter<std::fs::File>>,
     tasks: JoinSet<TaskResult>,
     /// The active faults that need healing: each fault's index in the log, and when to heal it.
     healings: Vec<(usize, Duration)>,
-    /// The faults that are due but have not started yet.
-    due: Vec<PlannedFault>,
-    /// The faults that have started and are not healed yet.
-    under_way: Vec<FaultAction>,
+    queue: FaultQueue,
+    aimer: Aimer,
+    /// When the next aimed fault is due, which can be between two ticks.
+    alarm: Option<u64>,
     /// When the last key scan finished, or `None` while a scan is running.
     scanned_at: Option<u64>,
-    /// The killed clients that await a restart. Each is paired with the index of its kill fault in
-    /// the log.
-    killed: Vec<(usize, usize)>,
+    /// The killed clients that await a restart.
+    killed: Vec<usize>,
 }
 
 /// How a run ended.
@@ -99,11 +107,12 @@ pub(crate) enum RunEnd {
 /// An input to the runner's event loop.
 enum LoopEvent {
     Message(ClientMessage),
+    Service(ServiceEvent),
     Done(TaskResult),
     Tick,
 }
 
-/// The result of applying a fault, healing a fault, or scanning for keys.
+/// The result of a background task.
 enum TaskResult {
     Applied {
         planned: PlannedFault,
@@ -120,13 +129,25 @@ enum TaskResult {
         began: u64,
         found: Result<Vec<ObservedKey>, String>,
     },
+    Checked(CheckOutcome),
+    /// The service has stopped, with these errors.
+    Stopped(Vec<String>),
     Panicked(String),
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn new(run: &'a Run, setup: Setup, progress: Progress) -> Self {
+    pub(super) fn new(run: &'a Run, mut setup: Setup, progress: Progress) -> Self {
+        let scenario = &run.scenario;
+        let service = std::mem::take(&mut setup.service);
+        let (service, service_events) = Service::new(service, &run.targets);
+        let mut log = RunLog::new(setup.arguments.len(), scenario.nodes.clone());
+        log.service = service.new_log(run.guarantees.quorum);
+        log.store = FencedStore::new(scenario.stamping);
+        let plan = plan::plan_faults(scenario, run.guarantees.quarantine, run.seed);
         Self {
-            log: RunLog::new(setup.arguments.len(), run.scenario.nodes.clone()),
+            log,
+            service: Arc::new(service),
+            service_events,
             run,
             setup,
             progress,
@@ -134,8 +155,9 @@ impl<'a> Runner<'a> {
             history: None,
             tasks: JoinSet::new(),
             healings: Vec::new(),
-            due: Vec::new(),
-            under_way: Vec::new(),
+            queue: FaultQueue::new(plan, fault_phase_end(scenario.duration)),
+            aimer: Aimer::new(scenario, run.seed),
+            alarm: None,
             scanned_at: Some(0),
             killed: Vec::new(),
         }
@@ -159,8 +181,7 @@ impl<'a> Runner<'a> {
             guarantees: promise,
             ..
         } = self.run;
-        let plan = plan::plan_faults(scenario, promise.quarantine, self.run.seed);
-        let mut plan = plan.into_iter().peekable();
+        self.service.start_monitors()?;
         self.log.started_at = clock::now();
         self.processes = Some(ClientProcesses::start(
             std::mem::take(&mut self.setup.arguments),
@@ -183,8 +204,9 @@ impl<'a> Runner<'a> {
                 let limit = READY_TIMEOUT + promise.quarantine;
                 let Some(unready) = self.log.why_not_ready() else {
                     self.log.began_at = clock::now();
-                    if let Some(program) = &mut self.setup.program {
-                        program.start()?;
+                    if let Err(failure) = self.service.start_instances().await {
+                        self.log.abort_reasons.push(failure.to_string());
+                        return Err(failure);
                     }
                     continue;
                 };
@@ -199,15 +221,10 @@ impl<'a> Runner<'a> {
                 continue;
             }
             let elapsed = clock::since(self.log.began_at);
-            while let Some(planned) = plan.next_if(|planned| planned.at <= elapsed) {
-                self.due.push(planned);
-            }
             self.apply_due_faults(elapsed);
+            self.apply_aimed_fault(elapsed);
             self.heal_due_faults(elapsed);
             self.scan_keys_if_due();
-            self.log
-                .errors
-                .extend(self.setup.program.as_mut().and_then(Program::poll_failure));
             let is_done =
                 elapsed >= scenario.duration && self.log.increments >= self.setup.goal.sections;
             if is_done || !self.log.errors.is_empty() {
@@ -239,13 +256,16 @@ impl<'a> Runner<'a> {
     /// or after `progress_bound`.
     pub(crate) async fn finish_run(&mut self) {
         let mut ticks = interval(TICK);
+        self.alarm = None;
+        self.log.overdue_faults = self.queue.overdue_faults();
         self.heal_due_faults(Duration::MAX);
         while !(self.tasks.is_empty() && self.killed.is_empty()) {
             self.process_next_event(&mut ticks).await;
             self.heal_due_faults(Duration::MAX);
         }
         self.log.healed_at = clock::now();
-        if self.log.began_at > 0 && self.log.errors.is_empty() {
+        if self.log.began_at > 0 && self.log.errors.is_empty() && self.log.abort_reasons.is_empty()
+        {
             self.wait_for_recovery(&mut ticks).await;
         }
         if self.log.began_at == 0 {
@@ -257,10 +277,8 @@ impl<'a> Runner<'a> {
             }
         }
         self.log.ended_at = clock::now();
-        // Stop the user's program last, because stopping it can be slow. During that delay, a
-        // client would get no acknowledgement for a write to the store, and so would report a lost
-        // lease too late. A leaked key could also expire before the scan. Both would distort the
-        // verdict.
+        // The service comes last, because checking and stopping it can be slow. A leaked key could
+        // expire meanwhile.
         self.stop_clients(&mut ticks).await;
         if self.log.errors.is_empty() && self.log.abort_reasons.is_empty() {
             let Setup {
@@ -276,9 +294,7 @@ impl<'a> Runner<'a> {
                     .push(format!("the keys could not be looked at: {error}")),
             }
         }
-        if let Some(mut program) = self.setup.program.take() {
-            self.log.errors.extend(program.terminate().await);
-        }
+        self.check_and_stop_service(&mut ticks).await;
         if let Some(mut history) = self.history.take()
             && let Err(error) = history.flush()
         {
@@ -287,6 +303,35 @@ impl<'a> Runner<'a> {
                 .push(format!("the history could not be written: {error}"));
         }
         self.progress.clear_status_line();
+    }
+
+    /// Runs the user's check while the service is still running, and then stops the service.
+    async fn check_and_stop_service(&mut self, ticks: &mut tokio::time::Interval) {
+        if self.log.abort_reasons.is_empty() {
+            let service = Arc::clone(&self.service);
+            self.tasks
+                .spawn(async move { TaskResult::Checked(service.run_check().await) });
+            self.wait_for_tasks(ticks).await;
+        }
+        self.service.record_exits(&mut self.log, clock::now());
+        let service = Arc::clone(&self.service);
+        self.tasks
+            .spawn(async move { TaskResult::Stopped(service.stop().await) });
+        self.wait_for_tasks(ticks).await;
+        self.service_events.close();
+        while let Ok(event) = self.service_events.try_recv() {
+            self.handle_service_event(event);
+        }
+        if let Some(error) = self.setup.output.error.take() {
+            let error = format!("the output of the service could not be written: {error}");
+            self.log.errors.push(error);
+        }
+    }
+
+    async fn wait_for_tasks(&mut self, ticks: &mut tokio::time::Interval) {
+        while !self.tasks.is_empty() {
+            self.process_next_event(ticks).await;
+        }
     }
 
     /// Waits until every client has reconnected to all nodes and acquired a lock, and the shared
@@ -327,7 +372,7 @@ impl<'a> Runner<'a> {
         self.progress.update_status_if_due(&self.log);
     }
 
-    /// Waits for the next client message, finished task or tick. Cancel safe.
+    /// Waits for the next message, finished task, tick or alarm. Cancel safe.
     async fn next_event(&mut self, ticks: &mut tokio::time::Interval) -> LoopEvent {
         let message = async {
             match &mut self.processes {
@@ -335,8 +380,11 @@ impl<'a> Runner<'a> {
                 None => pending().await,
             }
         };
+        let until_alarm = self.alarm.unwrap_or(0).saturating_sub(clock::now());
         tokio::select! {
             Some(message) = message => LoopEvent::Message(message),
+            Some(event) = self.service_events.recv() => LoopEvent::Service(event),
+            () = sleep(Duration::from_nanos(until_alarm)), if self.alarm.is_some() => LoopEvent::Tick,
             Some(done) = self.tasks.join_next() => match done {
                 Ok(done) => LoopEvent::Done(done),
                 Err(panic) => LoopEvent::Done(TaskResult::Panicked(panic.to_string())),
@@ -349,7 +397,31 @@ impl<'a> Runner<'a> {
         match event {
             LoopEvent::Message(message) => self.handle_message(message).await,
             LoopEvent::Done(done) => self.handle_task_result(done),
-            LoopEvent::Tick => {}
+            LoopEvent::Service(event) => self.handle_service_event(event),
+            LoopEvent::Tick => {
+                let now = clock::now();
+                self.service.record_exits(&mut self.log, now);
+                self.log.service.locks.remove_expired_locks(now);
+                self.end_aimed_fault();
+            }
+        }
+    }
+
+    fn handle_service_event(&mut self, event: ServiceEvent) {
+        match event {
+            ServiceEvent::Output { source, line } => {
+                self.setup.output.write(source, &line, &self.log);
+                self.log.service.handle_output(source, line);
+            }
+            ServiceEvent::Command { node, command, at } => {
+                let sender = command.client;
+                let owner = sender.and_then(|from| self.service.instance_at(node, from, &self.log));
+                let locks = &mut self.log.service.locks;
+                locks.handle_command(node, owner, &command, at);
+            }
+            ServiceEvent::MonitorRefused { node, why } => {
+                self.log.service.unmonitored.insert(node, why);
+            }
         }
     }
 
@@ -382,7 +454,7 @@ impl<'a> Runner<'a> {
             } => {
                 self.log.handle_process_exit(client, clock::now());
                 let status = processes.reap(client).await;
-                let was_killed = self.killed.iter().any(|(killed, _)| *killed == client);
+                let was_killed = self.killed.contains(&client);
                 let is_ending = self.log.ended_at > 0;
                 let ended_well = matches!(&status, Ok(Some(status)) if status.success());
                 if !(was_killed || is_ending && ended_well) {
@@ -412,7 +484,7 @@ impl<'a> Runner<'a> {
                 match planned.until {
                     None => {
                         self.log.handle_fault_healed(fault_index, now);
-                        self.mark_fault_finished(&planned.action);
+                        self.queue.handle_healed(&planned.action);
                     }
                     Some(until) => self.healings.push((fault_index, until)),
                 }
@@ -430,7 +502,8 @@ impl<'a> Runner<'a> {
                 result: Ok(()),
             } => {
                 self.log.handle_fault_healed(fault_index, now);
-                self.mark_fault_finished(&self.log.faults[fault_index].action.clone());
+                self.queue
+                    .handle_healed(&self.log.faults[fault_index].action);
                 self.progress.print_fault_healed(&self.log, fault_index);
             }
             TaskResult::KeysScanned { began, found } => {
@@ -443,6 +516,12 @@ impl<'a> Runner<'a> {
                         .handle_observed_key(node, self.setup.keys[key].clone(), value, began);
                 }
             }
+            TaskResult::Checked(outcome) => {
+                if let Some(check) = &mut self.log.service.check {
+                    check.outcome = outcome;
+                }
+            }
+            TaskResult::Stopped(errors) => self.log.errors.extend(errors),
             TaskResult::Panicked(panic) => self.log.errors.push(panic),
             TaskResult::Healed {
                 fault_index,
@@ -497,116 +576,5 @@ impl<'a> Runner<'a> {
             ));
         }
         self.processes = None;
-    }
-}
-
-/// Fault injection: applies faults when they are due, one at a time per victim, and heals them.
-impl Runner<'_> {
-    /// Starts the faults that are due, but postpones any whose node or client still has a
-    /// conflicting fault. For example, Docker takes a second to restart a container, and that
-    /// node's next fault has to wait.
-    fn apply_due_faults(&mut self, elapsed: Duration) {
-        let end = fault_phase_end(self.run.scenario.duration);
-        for planned in std::mem::take(&mut self.due) {
-            if self
-                .under_way
-                .iter()
-                .any(|act| act.conflicts_with(&planned.action))
-            {
-                if elapsed < end {
-                    self.due.push(planned);
-                }
-            } else {
-                self.under_way.push(planned.action.clone());
-                self.apply_fault(planned.postponed_to(elapsed, end));
-            }
-        }
-    }
-
-    fn mark_fault_finished(&mut self, act: &FaultAction) {
-        if let Some(over) = self.under_way.iter().position(|under_way| under_way == act) {
-            self.under_way.swap_remove(over);
-        }
-    }
-
-    /// Starts to apply one fault.
-    fn apply_fault(&mut self, planned: PlannedFault) {
-        let at = clock::now();
-        match planned.action.clone() {
-            FaultAction::Node { node, nemesis } => {
-                let targets = Arc::clone(&self.run.targets);
-                self.tasks.spawn(async move {
-                    let result = target_nodes::apply_node_fault(&targets, node, nemesis).await;
-                    TaskResult::Applied {
-                        planned,
-                        at,
-                        result,
-                    }
-                });
-            }
-            FaultAction::Client { client, fault } => {
-                let Some(processes) = &self.processes else {
-                    return;
-                };
-                let result = processes
-                    .apply_fault(client, fault)
-                    .map_err(|error| error.to_string());
-                if fault == ClientFault::Kill {
-                    self.log
-                        .handle_kill(client, processes.process_number(client), at);
-                    self.killed.push((client, self.log.faults.len()));
-                }
-                self.handle_task_result(TaskResult::Applied {
-                    planned,
-                    at,
-                    result,
-                });
-            }
-        }
-    }
-
-    /// Starts to heal the faults whose end is due.
-    fn heal_due_faults(&mut self, elapsed: Duration) {
-        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.healings)
-            .into_iter()
-            .partition(|(_, until)| *until <= elapsed);
-        self.healings = later;
-        for (fault_index, until) in due {
-            match self.log.faults[fault_index].action.clone() {
-                FaultAction::Node { node, nemesis } => {
-                    let targets = Arc::clone(&self.run.targets);
-                    self.tasks.spawn(async move {
-                        TaskResult::Healed {
-                            fault_index,
-                            result: target_nodes::heal_node_fault(&targets, node, nemesis).await,
-                        }
-                    });
-                }
-                FaultAction::Client { client, fault } => {
-                    let Some(processes) = &mut self.processes else {
-                        continue;
-                    };
-                    let result = match fault {
-                        ClientFault::Pause => processes
-                            .heal_fault(client, fault)
-                            .map_err(|error| error.to_string()),
-                        ClientFault::Kill if processes.is_alive(client) => {
-                            // Retry later: the client cannot restart until its killed process is
-                            // reaped. The process is reaped once its output has been read.
-                            self.healings.push((fault_index, until));
-                            continue;
-                        }
-                        ClientFault::Kill => processes
-                            .start_process(client)
-                            .map_err(|error| error.to_string()),
-                    };
-                    self.killed.retain(|(killed, _)| *killed != client);
-                    self.handle_task_result(TaskResult::Healed {
-                        fault_index,
-                        result,
-                    });
-                }
-            }
-        }
     }
 }

@@ -1,17 +1,22 @@
-//! The timeline of the HTML report: one lane for each node and each client, on a common time axis.
+//! The timeline of the HTML report: one lane for each instance of the service, each node and each
+//! client, on a common time axis.
+
+mod instances;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use redlock_console::output::escaped;
 use redlock_console::picture::{Picture, tooltip};
-use redlock_testing::{ClientFault, Clients, FaultDuration, Link, Nemesis};
+use redlock_testing::{Clients, FaultDuration, Link, Nemesis};
 
+pub(super) use self::instances::LockRows;
 use super::ReportData;
 use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, HoldEnd, RunLog};
+use crate::chaos::scenario::ClientFault;
 
 const TOP: f64 = 22.0;
 const NODE_LANE_HEIGHT: f64 = 16.0;
@@ -43,7 +48,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     let nodes = data.run.scenario.nodes.len();
     let clients = data.log.clients.len();
     let [lane, space] = client_lane_height_and_spacing(clients);
-    let above = TOP + GAP_STRIP_HEIGHT + 2.0 * SECTION_SPACE - LANE_SPACING
+    let rows = LockRows::of(data);
+    let instances = rows.total_height(data.log.service.instances.len());
+    let above = TOP + instances + GAP_STRIP_HEIGHT + 2.0 * SECTION_SPACE - LANE_SPACING
         + nodes as f64 * (NODE_LANE_HEIGHT + LANE_SPACING);
     let height = above + clients as f64 * (lane + space) + 6.0;
     let mut picture = Picture::default();
@@ -55,6 +62,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         picture,
         y: TOP,
     };
+    timeline.draw_instance_lanes(&rows);
     timeline.draw_availability_gaps();
     for node in 0..nodes {
         timeline.draw_node_lane(node);
@@ -139,10 +147,21 @@ impl Timeline<'_> {
                     node: victim,
                     nemesis,
                 } if *victim == node => nemesis,
-                FaultAction::Node { .. } | FaultAction::Client { .. } => continue,
+                FaultAction::Command { node: victim, .. }
+                    if victim.is_none_or(|one| one == node) =>
+                {
+                    let title = data.log.describe_fault(&applied.action, applied.name);
+                    let until = self.fault_end(applied);
+                    self.draw_period("command", applied.at, until, NODE_LANE_HEIGHT, &title);
+                    continue;
+                }
+                FaultAction::Node { .. }
+                | FaultAction::Client { .. }
+                | FaultAction::Command { .. } => continue,
             };
             let title = format!(
-                "{nemesis} ({}) at {:.1} s",
+                "{} ({}) at {:.1} s",
+                data.log.describe_nemesis(nemesis),
                 applied.name,
                 data.seconds_since_start(applied.at)
             );
@@ -202,20 +221,37 @@ impl Timeline<'_> {
         }
         self.draw_shaded_columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
         self.draw_shaded_columns("holding", &holding, 0.0, height);
+        self.draw_client_faults(client, height);
+        for hold in &log.holds {
+            if let HoldEnd::Lost { at, why } = &hold.end {
+                let title = format!("lost at {:.1} s: {why}", data.seconds_since_start(*at));
+                self.draw_instant_marker("lost", *at, height, &title);
+            }
+        }
+        self.y += height + space;
+    }
+
+    /// Draws the faults of a client or of an instance into its lane.
+    fn draw_client_faults(&mut self, client: usize, height: f64) {
+        let data = self.data;
         for applied in &data.log.faults {
-            let (class, what) = match applied.action {
+            let fault = match applied.action {
                 FaultAction::Client {
                     client: victim,
                     fault,
-                } if victim == client => match fault {
-                    ClientFault::Pause => ("paused", "paused"),
-                    ClientFault::Kill => ("down", "killed"),
-                },
-                FaultAction::Client { .. } | FaultAction::Node { .. } => continue,
+                } if victim == client => fault,
+                FaultAction::Client { .. }
+                | FaultAction::Node { .. }
+                | FaultAction::Command { .. } => continue,
+            };
+            let class = match fault {
+                ClientFault::Pause => "paused",
+                ClientFault::Kill => "down",
+                ClientFault::Cut => "cut",
             };
             let until = self.fault_end(applied);
             let [from, back] = [applied.at, until].map(|time| data.seconds_since_start(time));
-            let title = format!("{what} at {from:.1} s, back at {back:.1} s");
+            let title = format!("{} at {from:.1} s, back at {back:.1} s", fault.participle());
             self.draw_period(class, applied.at, until, height, &title);
         }
         self.y += height - ROUTE_STRIP_HEIGHT;
@@ -237,13 +273,6 @@ impl Timeline<'_> {
             );
         }
         self.y -= height - ROUTE_STRIP_HEIGHT;
-        for hold in &log.holds {
-            if let HoldEnd::Lost { at, why } = &hold.end {
-                let title = format!("lost at {:.1} s: {why}", data.seconds_since_start(*at));
-                self.draw_instant_marker("lost", *at, height, &title);
-            }
-        }
-        self.y += height + space;
     }
 
     /// Returns the network faults between one client and the nodes. Faults of the same kind that

@@ -1,0 +1,190 @@
+//! `redlock chaos` with the user's own service: its instances, the faults that hit them, and its
+//! check.
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::chaos::{reports, scenario, start};
+use crate::processes::{await_end, is_stopped};
+use crate::support::{Scene, assert_like, eventually};
+
+/// A fault that needs no holder.
+const FLUSH: &str =
+    "duration = \"4s\"\nclients = 1\n[[fault]]\nat = \"3s\"\nnemesis = \"script-flush\"\n";
+
+/// Starts a daemon in a session of its own, whose parent exits, and writes its id to a file.
+const DAEMON: &str = "(setsid sh -c 'echo $$ >new-$REDLOCK_INSTANCE; mv new-$REDLOCK_INSTANCE daemon-$REDLOCK_INSTANCE; exec sleep 600' &)";
+
+fn daemon(scene: &Scene, instance: usize) -> u32 {
+    let file = format!("daemon-{instance}");
+    scene.appears(&file);
+    scene.read(&file).trim().parse().unwrap()
+}
+
+const AIMED: &str = r#"
+duration = "99s"
+clients = 1
+[settings]
+ttl = "4s"
+[work]
+rest = "500ms"
+[[fault]]
+nemesis = "pause-client"
+when = "holding"
+until = "taken"
+for = "100ms"
+"#;
+
+/// Instance 0 has the lock first, but writes after instance 1, without checking its lock.
+const STALE_WRITER: &str = r#"
+if [ "$REDLOCK_INSTANCE" = 0 ]; then
+    redlock run --wait 1m lock:x -- sleep 600 &
+    until [ -s writes ]; do sleep 0.1; done
+    echo 0 >>writes
+else
+    until redlock inspect lock:x >/dev/null 2>&1; do sleep 0.1; done
+    redlock run --wait 1m lock:x -- sh -c 'echo 1 >>writes; sleep 1'
+fi
+echo "wrote <$REDLOCK_INSTANCE>"
+touch "done-$REDLOCK_INSTANCE"
+exec sleep 600
+"#;
+
+#[test]
+fn a_holder_is_paused_until_its_lock_is_taken_and_the_check_decides() {
+    let scene = scenario(AIMED);
+    scene.write("service.sh", STALE_WRITER);
+    let check = "sort -nc writes 2>/dev/null || { echo a stale write; exit 1; }";
+    let options = format!("--json --scenario mine.toml --report . --instances 2 --check '{check}'");
+    let chaos = start(&scene, &format!("{options} -- sh service.sh"));
+    scene.appears("done-0");
+    chaos.signal(Signal::TERM);
+    let expected = json!({
+        "wrong": ["the check failed: a stale write"],
+        "untested": ["the faults after … were not played…"],
+        "violations": [{ "kind": "check" }],
+        "check": { "passed": false, "output": ["a stale write"] },
+        "instances": [{ "name": "instance 0" }, { "name": "instance 1", "locks": 1 }],
+        "faults": [{ "instance": 0, "client": null, "lock": "lock:x", "taken_by": 1 }],
+        "command": format!("… --instances 2 --check '{check}' -- sh service.sh"),
+    });
+    let report = reports(&chaos.finish(), 1, &expected);
+    let fault = &report["faults"][0];
+    assert!(fault["taken_at"].as_f64() < fault["healed_at"].as_f64());
+    assert_like(&scene.read("instance-0.log"), "…  wrote <0>\n…");
+    assert_like(&scene.read("check.log"), "…  a stale write\n");
+    let output = "wrote &lt;0&gt;";
+    assert_like(
+        &scene.read("junit.xml"),
+        &format!("…a stale write…{output}…"),
+    );
+    let story = "instance 0 held lock:x, and was paused from…instance 1 took it";
+    let page = format!("…a stale write…class=\"successor\" d=…{story}…{output}…");
+    assert_like(&scene.read("report.html"), &page);
+}
+
+/// The bugs: the run was clean, and the daemon outlived it.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_command_that_forks_and_exits_has_not_been_tested_and_leaves_nothing_behind() {
+    let scene = scenario(FLUSH);
+    scene.write("service.sh", DAEMON);
+    let ended = start(&scene, "--json --scenario mine.toml -- sh service.sh").finish();
+    let untested = [
+        "instance 0 ended before the first fault",
+        "the service never took a lock on these nodes",
+    ];
+    reports(&ended, 2, &json!({ "untested": untested }));
+    await_end(&[daemon(&scene, 0)]);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn faults_hit_whole_process_trees_which_end_even_if_the_tool_is_killed() {
+    let fault = "[[fault]]\nclients = \"all\"\nnemesis =";
+    let scene = scenario(&format!(
+        "duration = \"99s\"\nclients = 1\n{fault} \"kill-client\"\nat = \"3s\"\nfor = \"10ms\"\n\
+         {fault} \"pause-client\"\nat = \"8s\"\nfor = \"80s\"\n"
+    ));
+    scene.write("service.sh", format!("{DAEMON}; exec sleep 600"));
+    let chaos = start(
+        &scene,
+        "--scenario mine.toml --instances 2 -- sh service.sh",
+    );
+    let killed = [0, 1].map(|instance| daemon(&scene, instance));
+    await_end(&killed);
+    eventually("the daemons of the new instances are paused", || {
+        [0, 1].iter().all(|one| is_stopped(daemon(&scene, *one)))
+    });
+    let paused = [0, 1].map(|instance| daemon(&scene, instance));
+    chaos.end(Signal::KILL, 137);
+    await_end(&paused);
+}
+
+#[test]
+fn a_service_that_held_no_lock_during_a_fault_has_not_been_tested() {
+    let cut = "[[fault]]\nnemesis = \"cut-client\"\nfor = \"200ms\"\n";
+    let scene = scenario(&format!("duration = \"99s\"\nclients = 1\n{cut}"));
+    let service = "until [ -e go ]; do sleep 0.1; done; \
+                   redlock run --wait 1m lock:x -- sleep 1; touch done; exec sleep 600";
+    let chaos = start(
+        &scene,
+        &format!("--json --scenario mine.toml -- sh -c '{service}'"),
+    );
+    chaos.tells("instance 0 healed");
+    scene.create("go");
+    scene.appears("done");
+    chaos.signal(Signal::TERM);
+    let expected = json!({
+        "verdict": "inconclusive",
+        "untested": ["no fault hit an instance while it held a lock…", "the faults after …"],
+        "faults": [{ "what": "instance 0 cut off (cut-client)", "lock": null }],
+    });
+    reports(&chaos.finish(), 143, &expected);
+}
+
+/// The settings file is that of a real service, whose secrets this machine does not have.
+#[test]
+fn the_service_and_the_commands_get_the_settings_without_the_login_of_other_nodes() {
+    let fault = "[[fault]]\nnemesis = \"command\"\nnodes = [1]\nfor = \"2s\"\n\
+                 run = \"until [ -e holds ]; do sleep 0.1; done; echo broke $REDLOCK_VICTIM\"\nundo = \"echo mended\"\n";
+    let scene = scenario(&format!(
+        "duration = \"4s\"\nclients = 1\n[settings]\nmax_ttl = \"9s\"\n{fault}"
+    ));
+    scene.write(
+        "real.toml",
+        "nodes = [\"rediss://127.0.0.1:1\", \"rediss://127.0.0.1:2\", \"rediss://127.0.0.1:3\"]\n\
+         username = \"locks\"\npassword_file = \"absent\"\ntls_ca_file = \"absent.pem\"\nttl = \"8s\"\n",
+    );
+    let service = "sh -c 'env | grep ^REDLOCK_ | sort >seen; exec redlock run lock:x -- sh job.sh'";
+    scene.write("job.sh", "touch holds; exec sleep 600");
+    let options = "--json --scenario mine.toml --report . --set clock_drift_factor=0.05";
+    let line = format!(
+        "unset REDLOCK_NODE_TIMEOUT REDLOCK_CONNECT_TIMEOUT; export REDLOCK_CONFIG=real.toml; \
+         exec redlock chaos {options} --check 'redlock inspect lock:x' -- {service}"
+    );
+    let ended = scene.shell(&line).finish();
+    reports(&ended, 0, &json!({ "check": { "passed": true } }));
+    let seen = "REDLOCK_CLOCK_DRIFT_FACTOR=0.05\nREDLOCK_INSTANCE=0\nREDLOCK_MAX_TTL=9s\n\
+                REDLOCK_NODES=redis://127.0.0.1:…,…,…\nREDLOCK_TTL=8s\n";
+    assert_like(&scene.read("seen"), seen);
+    assert_like(&scene.read("faults.log"), "…  broke node 1\n…  mended\n");
+}
+
+#[test]
+fn a_service_that_cannot_be_tested_is_refused() {
+    let scene = scenario(FLUSH);
+    for (options, code, text) in [
+        ("--instances 3", 64, "…needs the command of your service…"),
+        ("--instances 0 -- true", 64, "…a number from 1 to 63…"),
+        ("--instances compose:shop", 64, "…PROJECT/SERVICE…"),
+        ("--instances docker:a -- true", 64, "…not both…"),
+        ("--instances docker:a", 64, "…cannot reach local nodes…"),
+        ("--instances 63 -- true", 64, "…at most 64 clients and…"),
+        ("--check ''", 64, "…must be a command…"),
+        ("--scenario service", 78, "…needs your service…"),
+        ("--scenario mine.toml -- ./absent", 127, "…cannot run…"),
+    ] {
+        start(&scene, options).finish().tells(code, text);
+    }
+}

@@ -1,0 +1,131 @@
+//! Aimed faults in made-up runs with one node. Times are milliseconds since the run began.
+
+use super::super::plan::{FaultAction, PlannedFault};
+use super::super::service::locks::tests::{MS, run};
+use super::*;
+
+struct Scene {
+    aimer: Aimer,
+    log: RunLog,
+}
+
+impl Scene {
+    /// A pause every second from 1 s on, which hits the middle of a hold.
+    fn new() -> Self {
+        let scenario = Scenario::of_text(
+            "about = 'x'\nduration = '60s'\n[[fault]]\nnemesis = 'pause-client'\nevery = '1s'\n\
+             when = 'holding'\nuntil = 'taken'\nfor = '30ms'",
+        );
+        let mut aimer = Aimer::new(&scenario, 1);
+        for fault in &mut aimer.planned {
+            fault.position = 0.5;
+        }
+        let mut log = RunLog::default();
+        log.service.locks = ObservedLocks::new(1);
+        Self { aimer, log }
+    }
+
+    fn take(&mut self, instance: usize, lock: &str, at: u64) {
+        let line = format!("SET {lock} token NX PX 500");
+        run(&mut self.log.service.locks, &[0], Some(instance), at, &line);
+    }
+
+    fn release(&mut self, lock: &str, at: u64) {
+        let line = format!("DEL {lock}");
+        run(&mut self.log.service.locks, &[0], None, at, &line);
+    }
+
+    fn poll(&mut self, at: u64) -> AimStep {
+        self.aimer.poll_fault(&self.log, at * MS, |_, _| true)
+    }
+
+    /// Applies the fault that is due, and returns its victim.
+    fn apply(&mut self, at: u64) -> usize {
+        let step = self.poll(at);
+        let AimStep::Apply {
+            fault,
+            instance,
+            lock,
+        } = step
+        else {
+            panic!("{step:?}");
+        };
+        let planned = PlannedFault {
+            at: Duration::ZERO,
+            until: None,
+            action: FaultAction::Client {
+                client: instance,
+                fault: fault.fault,
+            },
+            name: fault.name,
+            origin: fault.origin,
+            aimed_at: Some(lock),
+        };
+        self.log.handle_fault_applied(&planned, at * MS, at * MS);
+        instance
+    }
+
+    /// Whether the active fault is healed at this time.
+    fn heals(&mut self, at: u64) -> bool {
+        let Some(index) = self.aimer.poll_healing(&self.log, at * MS) else {
+            return false;
+        };
+        self.log.handle_fault_healed(index, at * MS);
+        self.aimer.poll_healing(&self.log, at * MS);
+        true
+    }
+}
+
+#[test]
+fn a_holder_is_hit_within_its_hold_and_until_another_instance_has_the_lock() {
+    let mut scene = Scene::new();
+    scene.take(0, "a", 100);
+    assert_eq!(scene.poll(150), AimStep::Wait);
+    scene.release("a", 200);
+    assert_eq!(scene.poll(1000), AimStep::Wait);
+    scene.take(1, "a", 1100);
+    assert_eq!(scene.poll(1100), AimStep::WaitUntil(1150 * MS));
+    assert_eq!(scene.apply(1150), 1);
+    assert!(!scene.heals(2000));
+    scene.take(2, "a", 2100);
+    assert_eq!(scene.poll(2110), AimStep::Wait);
+    assert!(!scene.heals(2129));
+    assert!(scene.heals(2130));
+    assert!(scene.log.hits().all(|hit| hit.was_taken_over()));
+}
+
+#[test]
+fn a_holder_is_not_paused_for_ever_if_no_other_instance_wants_its_lock() {
+    let mut scene = Scene::new();
+    scene.take(0, "a", 1000);
+    scene.apply(1000);
+    assert!(!scene.heals(4499));
+    assert!(scene.heals(4500));
+    assert!(!scene.log.hits().any(|hit| hit.was_taken_over()));
+}
+
+#[test]
+fn a_miss_is_healed_at_once_and_tried_again() {
+    let mut scene = Scene::new();
+    scene.take(0, "a", 1000);
+    scene.apply(1000);
+    scene.release("a", 1002);
+    assert!(scene.heals(1050));
+    assert_eq!(scene.log.hits().count(), 0);
+    scene.take(1, "a", 1100);
+    assert_eq!(scene.apply(1101), 1);
+}
+
+#[test]
+fn a_busy_lock_does_not_attract_all_faults() {
+    let mut scene = Scene::new();
+    scene.take(0, "rare", 100);
+    scene.release("rare", 100);
+    scene.take(0, "busy", 1000);
+    scene.apply(1000);
+    scene.take(1, "busy", 1970);
+    assert!(scene.heals(2000));
+    assert_eq!(scene.poll(2000), AimStep::WaitUntil(3000 * MS));
+    scene.take(2, "rare", 2100);
+    assert_eq!(scene.apply(2100), 2);
+}

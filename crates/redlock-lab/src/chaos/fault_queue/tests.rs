@@ -1,0 +1,35 @@
+use super::super::plan::plan_faults;
+use super::super::scenario::Scenario;
+use super::*;
+
+fn queue(faults: &str) -> FaultQueue {
+    let text = format!("about = 'x'\nduration = '15s'\n[[fault]]\nnemesis = 'kill'\n{faults}");
+    let plan = plan_faults(&Scenario::of_text(&text), Duration::ZERO, 1);
+    FaultQueue::new(plan, seconds(12))
+}
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// The bug: with a slow `docker start`, a rolling restart had all nodes down at once.
+#[test]
+fn a_fault_waits_for_a_late_healing() {
+    let mut queue = queue("nodes = 'next'\nevery = '2s'\nfor = '1s'");
+    let first = queue.start_due_faults(seconds(1));
+    assert_eq!(first.len(), 1);
+    assert_eq!(queue.start_due_faults(seconds(7)), []);
+    queue.handle_healed(&first[0].action);
+    let second = queue.start_due_faults(seconds(8));
+    let healings: Vec<_> = second.iter().map(|fault| fault.until).collect();
+    assert_eq!(healings, [Some(seconds(9))]);
+    assert_eq!(queue.overdue_faults().len(), 2);
+}
+
+#[test]
+fn faults_that_the_plan_overlaps_do_not_wait_for_each_other() {
+    let mut queue = queue("nodes = 'next'\nevery = '2s'\nfor = '3s'");
+    assert_eq!(queue.start_due_faults(seconds(1)).len(), 1);
+    assert_eq!(queue.start_due_faults(seconds(3)).len(), 1);
+    assert_eq!(queue.start_due_faults(seconds(5)), []);
+}

@@ -1,0 +1,92 @@
+//! The coverage check for the user's service. A run says nothing about a service that took no lock,
+//! or that no fault has hit while it held one.
+
+use redlock_testing::Clients;
+
+use super::super::plan::FaultAction;
+use super::super::run_log::{AppliedFault, RunLog};
+use super::super::scenario::{Aim, FaultKind, Scenario, Until};
+use super::super::service::log::Hit;
+
+/// Describes why the run has not tested the service, as sentences without a full stop.
+pub(super) fn describe_untested_service(log: &RunLog, scenario: &Scenario) -> Vec<String> {
+    let service = &log.service;
+    if service.instances.is_empty() {
+        return Vec::new();
+    }
+    let first_fault = log.faults.first().map(|fault| fault.at);
+    let mut untested = Vec::new();
+    for instance in &service.instances {
+        if instance.exited_at.is_some_and(|at| Some(at) < first_fault) {
+            untested.push(format!("{} ended before the first fault", instance.name));
+        }
+    }
+    if service.locks.holds().is_empty() {
+        untested.push(why_no_lock(log));
+    } else if !was_holder_hit(log, scenario) {
+        untested.push(
+            "no fault hit an instance while it held a lock; the scenario \"service\" aims its faults"
+                .to_owned(),
+        );
+    }
+    untested
+}
+
+/// Explains why the aimed fault with this index in the scenario does not count as tested, as a
+/// phrase about the fault. Returns `None` if it has done what the scenario says at least once.
+pub(super) fn why_aim_missed(log: &RunLog, number: usize, aim: &Aim) -> Option<String> {
+    let is_own = |hit: &Hit<'_>| hit.fault.origin.scheduled_fault() == Some(number);
+    let hits: Vec<Hit<'_>> = log.hits().filter(is_own).collect();
+    if hits.is_empty() {
+        return Some(match aim.lock.as_str() {
+            "" => "never hit an instance while it held a lock".to_owned(),
+            lock => format!("never hit an instance while it held a lock with {lock:?} in its name"),
+        });
+    }
+    if aim.until == Until::Elapsed || hits.iter().any(Hit::was_taken_over) {
+        return None;
+    }
+    let advice = match log.service.instances.len() {
+        1 => "that needs --instances 2 or more",
+        _ => "the instances must want the same locks, and the run must outlast the TTL",
+    };
+    Some(format!(
+        "hit a holder, but no other instance took its lock meanwhile: {advice}"
+    ))
+}
+
+fn why_no_lock(log: &RunLog) -> String {
+    match log.service.unmonitored.first_key_value() {
+        Some((node, why)) => format!(
+            "the locks of the service could not be observed, which needs MONITOR without TLS: {}: {why}",
+            log.node_name(*node)
+        ),
+        None => "the service never took a lock on these nodes".to_owned(),
+    }
+}
+
+/// Whether a fault has affected an instance during a hold. If the scenario has faults of clients,
+/// only these count.
+fn was_holder_hit(log: &RunLog, scenario: &Scenario) -> bool {
+    let has_client_faults = scenario.all_faults().any(|fault| {
+        matches!(fault.kind, FaultKind::Client(_) | FaultKind::Route { .. })
+            && !scenario.excludes_fault(fault.name)
+    });
+    let overlaps_hold = |fault: &AppliedFault, victim: Option<usize>| {
+        let healed_at = fault.healed_at.unwrap_or(log.ended_at);
+        log.service.locks.holds().iter().any(|hold| {
+            victim.is_none_or(|victim| victim == hold.instance)
+                && hold.from <= healed_at
+                && fault.at <= hold.until
+        })
+    };
+    log.faults.iter().any(|fault| {
+        if let FaultAction::Client { .. } = fault.action {
+            return log.hit_by(fault).is_some();
+        }
+        match fault.action.disturbed_links() {
+            Some(Clients::One(client)) => overlaps_hold(fault, log.instance_of(client)),
+            Some(Clients::All) | None => !has_client_faults && overlaps_hold(fault, None),
+        }
+    })
+}

@@ -1,0 +1,243 @@
+//! What the reports say about the user's service: the faults that hit a holder, and the output of
+//! the instances and of the check.
+
+use std::fmt::Write as _;
+
+use redlock_console::output::escaped;
+use serde_json::{Value, json};
+
+use super::ReportData;
+use super::text::pluralize;
+use crate::chaos::plan::FaultAction;
+use crate::chaos::service::log::{CheckOutcome, Hit, OutputLine, Source};
+
+/// How many of the last lines of each source a report shows.
+const TAIL_LINES: usize = 20;
+/// How many lines of an instance are shown for each fault that cost it a lock.
+const LINES_AFTER_LOSS: usize = 3;
+/// The maximum number of hits listed on the page. report.json has all of them.
+const HITS_LISTED_MAX: usize = 200;
+
+/// Returns the lines of the terminal's report about the service.
+pub(super) fn summary_lines(data: ReportData<'_>) -> Vec<String> {
+    let service = &data.log.service;
+    let mut lines = Vec::new();
+    if !service.instances.is_empty() {
+        let taken_over = data.log.hits().filter(Hit::was_taken_over).count();
+        lines.push(format!(
+            "the service had {} in {}; {} hit a holder, {taken_over} until another instance had the lock",
+            pluralize(service.locks.holds().len(), "lock"),
+            pluralize(service.instances.len(), "instance"),
+            pluralize(data.log.hits().count(), "fault"),
+        ));
+    }
+    match &service.check {
+        Some(check) => lines.push(format!("the check {}", outcome_phrase(&check.outcome))),
+        None if lines.is_empty() => {}
+        None => lines.push("without --check, only its exit code judges the service".to_owned()),
+    }
+    lines
+}
+
+fn outcome_phrase(outcome: &CheckOutcome) -> &str {
+    match outcome {
+        CheckOutcome::NotRun => "was not run",
+        CheckOutcome::Passed => "passed",
+        CheckOutcome::Failed(how) => how,
+    }
+}
+
+/// Returns the key figures of the service for the page, each with its caption.
+pub(super) fn key_figures(data: ReportData<'_>) -> Vec<(String, &'static str)> {
+    let log = data.log;
+    let check = match log.service.check.as_ref().map(|check| &check.outcome) {
+        None => "none",
+        Some(CheckOutcome::NotRun) => "not run",
+        Some(CheckOutcome::Passed) => "passed",
+        Some(CheckOutcome::Failed(_)) => "failed",
+    };
+    let taken_over = log.hits().filter(Hit::was_taken_over).count();
+    vec![
+        (check.to_owned(), "your check"),
+        (
+            log.service.locks.holds().len().to_string(),
+            "locks of the service",
+        ),
+        (log.faults.len().to_string(), "faults"),
+        (log.hits().count().to_string(), "faults hit a holder"),
+        (
+            taken_over.to_string(),
+            "times another instance took its lock meanwhile",
+        ),
+    ]
+}
+
+/// Renders the output of a check that has failed.
+pub(super) fn failed_check_section(data: ReportData<'_>) -> String {
+    let service = &data.log.service;
+    let Some(check) = service
+        .check
+        .as_ref()
+        .filter(|_| service.check_failure().is_some())
+    else {
+        return String::new();
+    };
+    let lines = service.tail(Source::Check, TAIL_LINES);
+    let output: String = lines.map(|line| escaped(&line.text) + "\n").collect();
+    format!("<pre><b>$ {}</b>\n{output}</pre>", escaped(&check.command))
+}
+
+/// Renders the table of the faults that hit a holder. Its numbers are those of the timeline.
+pub(super) fn hits_section(data: ReportData<'_>) -> String {
+    let mut rows = String::new();
+    for (hit, number) in data.log.hits().take(HITS_LISTED_MAX).zip(1..) {
+        let lines = lines_after_loss(data, hit).map(|line| line.with_time(data.log.began_at));
+        let lines: Vec<String> = lines.map(|line| escaped(line.trim_start())).collect();
+        let _ = write!(
+            rows,
+            "<tr><td><b>{number}</b></td><td>{}</td><td class=\"output\">{}</td></tr>",
+            escaped(&describe_hit(data, hit)),
+            lines.join("<br>")
+        );
+    }
+    if rows.is_empty() {
+        return rows;
+    }
+    format!(
+        "<h2>Faults that hit a holder</h2>\n<table class=\"hits\"><thead><tr><th></th><th>what happened</th>\
+         <th>what this instance printed next, without its lock</th></tr></thead><tbody>{rows}</tbody></table>\n"
+    )
+}
+
+/// Tells what a fault did to a holder, and what became of its lock.
+pub(super) fn describe_hit(data: ReportData<'_>, hit: Hit<'_>) -> String {
+    let Hit {
+        fault,
+        hold,
+        successor,
+    } = hit;
+    let instances = &data.log.service.instances;
+    let victim = &instances[hold.instance].name;
+    let seconds = |time| format!("{:.2} s", data.seconds_since_start(time));
+    let what = match fault.action {
+        FaultAction::Client { fault, .. } => fault.participle(),
+        FaultAction::Node { .. } | FaultAction::Command { .. } => "hit",
+    };
+    let mut text = format!(
+        "{victim} held {}, and was {what} from {}",
+        hold.lock,
+        seconds(fault.applied_at)
+    );
+    if let Some(healed_at) = fault.healed_at {
+        let _ = write!(text, " to {}", seconds(healed_at));
+    }
+    let _ = match successor {
+        Some(next) => {
+            let name = &instances[next.instance].name;
+            write!(
+                text,
+                ". The lock expired, and {name} took it at {}.",
+                seconds(next.from)
+            )
+        }
+        None if hold.is_released || hold.until > data.log.ended_at => {
+            write!(text, ". It kept the lock.")
+        }
+        None => write!(text, ". The lock expired at {}.", seconds(hold.until)),
+    };
+    text
+}
+
+/// Returns the first lines that the victim printed after its lock had expired, and before it held
+/// that lock again.
+fn lines_after_loss<'a>(
+    data: ReportData<'a>,
+    hit: Hit<'a>,
+) -> impl Iterator<Item = &'a OutputLine> {
+    let hold = hit.hold;
+    let service = &data.log.service;
+    let regained_at = service.locks.holds().iter().find_map(|next| {
+        let is_own = next.instance == hold.instance && next.lock == hold.lock;
+        (is_own && next.from > hold.until).then_some(next.from)
+    });
+    service
+        .lines_after(Source::Instance(hold.instance), hold.until)
+        .take_while(move |line| regained_at.is_none_or(|at| line.at < at))
+        .filter(|_| !hold.is_released)
+        .take(LINES_AFTER_LOSS)
+}
+
+/// Renders the last lines of each source.
+pub(super) fn output_section(data: ReportData<'_>) -> String {
+    let service = &data.log.service;
+    let mut html = String::new();
+    for source in service.output.keys() {
+        let lines = tail(data, *source).map(|line| escaped(&line) + "\n");
+        let _ = write!(
+            html,
+            "<details open><summary>{name}: the end of <a href=\"{file}\">{file}</a></summary><pre>{lines}</pre></details>",
+            name = escaped(service.source_name(*source)),
+            file = source.file_name(),
+            lines = lines.collect::<String>(),
+        );
+    }
+    if html.is_empty() {
+        return html;
+    }
+    format!("<h2>Output</h2>\n{html}\n")
+}
+
+/// Returns the last lines of each source, under its name, for junit.xml.
+pub(super) fn output_lines(data: ReportData<'_>) -> Vec<String> {
+    let service = &data.log.service;
+    let mut lines = Vec::new();
+    for source in service.output.keys() {
+        let name = service.source_name(*source);
+        lines.push(format!("--- {name}: the end of {}", source.file_name()));
+        lines.extend(tail(data, *source));
+    }
+    lines
+}
+
+/// Returns the field `instances` of report.json.
+pub(super) fn instances_as_json(data: ReportData<'_>) -> Value {
+    let service = &data.log.service;
+    let instances = service.instances.iter().enumerate();
+    instances
+        .map(|(number, instance)| {
+            let holds = service.locks.holds().iter();
+            json!({
+                "name": instance.name,
+                "locks": holds.filter(|hold| hold.instance == number).count(),
+                "output": tail_as_json(data, Source::Instance(number)),
+            })
+        })
+        .collect()
+}
+
+/// Returns the field `check` of report.json.
+pub(super) fn check_as_json(data: ReportData<'_>) -> Value {
+    let Some(check) = &data.log.service.check else {
+        return Value::Null;
+    };
+    let passed = match check.outcome {
+        CheckOutcome::NotRun => None,
+        CheckOutcome::Passed => Some(true),
+        CheckOutcome::Failed(_) => Some(false),
+    };
+    json!({
+        "command": check.command,
+        "passed": passed,
+        "output": tail_as_json(data, Source::Check),
+    })
+}
+
+fn tail_as_json(data: ReportData<'_>, source: Source) -> Value {
+    let lines = data.log.service.tail(source, TAIL_LINES);
+    lines.map(|line| line.text.as_str()).collect()
+}
+
+fn tail(data: ReportData<'_>, source: Source) -> impl Iterator<Item = String> {
+    let lines = data.log.service.tail(source, TAIL_LINES);
+    lines.map(move |line| line.with_time(data.log.began_at))
+}

@@ -1,0 +1,154 @@
+//! The lanes of the service's instances in the timeline. Each lane has a row for each of the most
+//! important locks. An arrow leads from a lock that expired under a fault to its next holder.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use redlock_console::output::escaped;
+use redlock_console::picture::tooltip;
+
+use super::super::ReportData;
+use super::super::service::describe_hit;
+use super::super::time_axis::{COLUMNS, LEFT, RIGHT};
+use super::{LABEL_MAX, ROUTE_STRIP_HEIGHT, Timeline, rect_attributes};
+
+/// The maximum number of rows in a lane. With more locks, the last row shows all remaining ones.
+const ROWS_MAX: usize = 4;
+const ROW_HEIGHT: f64 = 9.0;
+const ROW_SPACING: f64 = 3.0;
+/// The space above the rows, for the numbers of the faults.
+const HEADER_HEIGHT: f64 = 13.0;
+const SPACE_BELOW: f64 = 6.0;
+
+/// The locks that the rows of each lane show.
+pub(in super::super) struct LockRows<'a> {
+    /// The locks with a row of their own.
+    named: Vec<&'a str>,
+    has_others: bool,
+}
+
+impl<'a> LockRows<'a> {
+    /// Chooses the locks that were hit most often, and then those that were held most often.
+    pub(in super::super) fn of(data: ReportData<'a>) -> Self {
+        let mut counts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        for hit in data.log.hits() {
+            counts.entry(&hit.hold.lock).or_default().0 += 1;
+        }
+        for hold in data.log.service.locks.holds() {
+            counts.entry(&hold.lock).or_default().1 += 1;
+        }
+        let mut named: Vec<&str> = counts.keys().copied().collect();
+        let has_others = named.len() > ROWS_MAX;
+        if has_others {
+            named.sort_by_key(|lock| std::cmp::Reverse(counts[lock]));
+            named.truncate(ROWS_MAX - 1);
+        }
+        Self { named, has_others }
+    }
+
+    /// Returns the part of the legend that explains the lanes.
+    pub(in super::super) fn legend(&self) -> String {
+        let mut html = String::from("<p class=\"legend\"><b>Instances</b> ");
+        let others = self.has_others.then_some("other locks");
+        for (row, lock) in self.named.iter().copied().chain(others).enumerate() {
+            let _ = write!(
+                html,
+                "<i class=\"lock{row}\"></i>holding {} ",
+                escaped(lock)
+            );
+        }
+        html + "<i class=\"paused\"></i>paused <i class=\"cut\"></i>cut off <i class=\"down\"></i>killed \
+                <i class=\"successor\"></i>its lock expired, and another instance took it</p>"
+    }
+
+    fn count(&self) -> usize {
+        (self.named.len() + usize::from(self.has_others)).max(1)
+    }
+
+    fn row_of(&self, lock: &str) -> usize {
+        let own = self.named.iter().position(|name| *name == lock);
+        own.unwrap_or(self.named.len())
+    }
+
+    fn lane_height(&self) -> f64 {
+        row_top(self.count()) + ROUTE_STRIP_HEIGHT
+    }
+
+    /// Returns the height of the lanes of this many instances.
+    pub(super) fn total_height(&self, instances: usize) -> f64 {
+        instances as f64 * (self.lane_height() + SPACE_BELOW)
+    }
+}
+
+/// Returns the distance of a row from the top of its lane.
+fn row_top(row: usize) -> f64 {
+    HEADER_HEIGHT + row as f64 * (ROW_HEIGHT + ROW_SPACING)
+}
+
+impl Timeline<'_> {
+    pub(super) fn draw_instance_lanes(&mut self, rows: &LockRows<'_>) {
+        let top = self.y;
+        for instance in 0..self.data.log.service.instances.len() {
+            self.draw_instance_lane(instance, rows);
+            self.y += rows.total_height(1);
+        }
+        self.draw_hits(top, rows);
+    }
+
+    fn draw_instance_lane(&mut self, instance: usize, rows: &LockRows<'_>) {
+        let log = self.data.log;
+        let height = rows.lane_height();
+        let name = &log.service.instances[instance].name;
+        // The names of containers differ at their ends. The lane's tooltip has the whole name.
+        match name.char_indices().nth_back(LABEL_MAX - 3) {
+            Some((cut @ 1.., _)) => self.draw_lane_label(&format!("…{}", &name[cut..]), height),
+            Some(_) | None => self.draw_lane_label(name, height),
+        }
+        self.draw_rect("lane", LEFT, RIGHT - LEFT, height, name);
+        self.draw_client_faults(log.clients.len() + instance, height);
+        let mut columns = vec![vec![0.0; COLUMNS]; rows.count()];
+        let holds = log.service.locks.holds().iter();
+        for hold in holds.filter(|hold| hold.instance == instance) {
+            let row = &mut columns[rows.row_of(&hold.lock)];
+            self.scale.add_period_to_columns(row, hold.from, hold.until);
+        }
+        for (row, shares) in columns.iter().enumerate() {
+            self.draw_shaded_columns(&format!("lock{row}"), shares, row_top(row), ROW_HEIGHT);
+        }
+        if let Some(exited_at) = log.service.instances[instance].exited_at {
+            self.draw_instant_marker("lost", exited_at, height, "ended by itself");
+        }
+    }
+
+    /// Numbers the faults that hit a holder, and draws the arrows to their successors.
+    fn draw_hits(&mut self, top: f64, rows: &LockRows<'_>) {
+        let data = self.data;
+        for (hit, number) in data.log.hits().zip(1..) {
+            let title = tooltip(&describe_hit(data, hit));
+            let row = rows.row_of(&hit.hold.lock);
+            let lane_top = top + rows.total_height(hit.hold.instance);
+            let (x, width) = self.x_and_width(hit.hold.from, hit.hold.until);
+            let class = format!("hit lock{row}");
+            let frame = rect_attributes(&class, x, lane_top + row_top(row), width, ROW_HEIGHT);
+            self.picture.add("rect", frame, &title);
+            let x = self.scale.x(hit.fault.applied_at) + 2.0;
+            let place = format!("class=\"number\" x=\"{x:.1}\" y=\"{:.1}\"", lane_top + 10.0);
+            self.picture.add("text", place, &number.to_string());
+            let Some(next) = hit.successor else { continue };
+            let middle =
+                |instance| top + rows.total_height(instance) + row_top(row) + ROW_HEIGHT / 2.0;
+            let from = middle(hit.hold.instance);
+            let back = (from - middle(next.instance)).signum();
+            let to = middle(next.instance) + back * ROW_HEIGHT / 2.0;
+            let start = self.scale.x(hit.hold.until);
+            let x = self.scale.x(next.from);
+            let head = back * 5.0;
+            let path = format!(
+                "M{start:.1} {from:.1}H{x:.1}V{to:.1}m-3 {head}l3 {}l3 {head}",
+                -head
+            );
+            self.picture
+                .add("path", format!("class=\"successor\" d=\"{path}\""), &title);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The environment variables through which the user's commands get the nodes and the settings.
+
+use redlock_quorum::{Setting, SettingOrigin, Settings};
+use tokio::process::Command;
+
+/// The value that [`Settings::effective`] shows in place of a password.
+const MASKED: &str = "***";
+
+/// Changes to the environment that a command inherits. Has no `Debug`, because URLs hold passwords.
+#[derive(Clone, Default)]
+pub(crate) struct Environment {
+    removed: Vec<String>,
+    added: Vec<(String, String)>,
+}
+
+impl Environment {
+    /// Creates an environment with exactly those settings of the run that are not defaults.
+    ///
+    /// All other settings are removed, and so is `REDLOCK_CONFIG`, because they may lead to the
+    /// nodes of a real service. A password cannot be read from `settings`, so it is only inherited.
+    pub(crate) fn of(settings: &Settings) -> Self {
+        let mut removed: Vec<String> = Setting::all().map(Setting::variable).collect();
+        removed.push("REDLOCK_CONFIG".to_owned());
+        let mut added = Vec::new();
+        for (setting, value, origin) in settings.effective() {
+            if value == MASKED {
+                removed.retain(|variable| *variable != setting.variable());
+            } else if *origin != SettingOrigin::Default {
+                added.push((setting.variable(), value));
+            }
+        }
+        Self { removed, added }
+    }
+
+    /// Returns the name of a password setting that commands do not get, because it does not come
+    /// from the environment.
+    pub(crate) fn withheld_password(settings: &Settings) -> Option<&'static str> {
+        settings.effective().find_map(|(setting, value, origin)| {
+            let is_inherited = matches!(origin, SettingOrigin::Environment { .. });
+            (value == MASKED && !is_inherited).then(|| setting.name())
+        })
+    }
+
+    /// Returns a copy in which `variable` has this value.
+    pub(crate) fn with(&self, variable: &str, value: impl Into<String>) -> Self {
+        let mut copy = self.clone();
+        copy.added.push((variable.to_owned(), value.into()));
+        copy
+    }
+
+    /// Returns a copy that leads to the nodes at these URLs.
+    pub(crate) fn with_nodes(&self, urls: &[String]) -> Self {
+        self.with("REDLOCK_NODES", urls.join(","))
+    }
+
+    pub(super) fn apply_to(&self, command: &mut Command) {
+        for variable in &self.removed {
+            command.env_remove(variable);
+        }
+        command.envs(self.added.iter().cloned());
+    }
+}

@@ -1,0 +1,77 @@
+//! Made-up commands on three nodes with a quorum of two. Times are milliseconds.
+
+use super::*;
+
+pub(crate) const MS: u64 = 1_000_000;
+
+/// Replays a script's command on these nodes.
+pub(crate) fn run(locks: &mut ObservedLocks, nodes: &[usize], owner: Owner, at: u64, line: &str) {
+    let words: Vec<&str> = line.split(' ').collect();
+    let time = Duration::from_millis(at);
+    let (change, keys) = parse_change(&words, true, time).unwrap();
+    for node in nodes {
+        for lock in keys.iter().filter_map(|key| lock_name(key)) {
+            locks.handle_change(lock, *node, owner, change, time, at * MS);
+        }
+    }
+}
+
+/// The holds that follow from commands, as `instance lock from..until`, with `!` if released.
+fn holds(commands: &[(&[usize], Owner, u64, &str)]) -> Vec<String> {
+    let mut locks = ObservedLocks::new(2);
+    for (nodes, owner, at, line) in commands {
+        run(&mut locks, nodes, *owner, *at, line);
+    }
+    let format = |hold: &ObservedHold| {
+        let period = hold.from / MS..hold.until / MS;
+        let mark = if hold.is_released { "!" } else { "" };
+        format!("{} {} {period:?}{mark}", hold.instance, hold.lock)
+    };
+    locks.holds().iter().map(format).collect()
+}
+
+const ALL: &[usize] = &[0, 1, 2];
+const TAKE: &str = "SET a token NX PX 100";
+
+#[test]
+fn a_hold_needs_a_quorum_and_ends_with_its_release_or_expiry() {
+    let found = holds(&[
+        (&[0], Some(0), 10, TAKE),
+        (ALL, Some(1), 11, TAKE),
+        (&[0], Some(0), 12, "DEL a"),
+        (&[1, 2], Some(1), 50, "PEXPIRE a 100"),
+        (ALL, Some(0), 140, TAKE),
+        (&[1, 2], Some(0), 160, "SET a token nx ex 1"),
+        (ALL, Some(0), 170, "DEL b a"),
+    ]);
+    assert_eq!(found, ["1 a 11..150", "0 a 160..170!"]);
+}
+
+#[test]
+fn the_lock_of_another_client_keeps_instances_out() {
+    let found = holds(&[(ALL, None, 10, TAKE), (ALL, Some(0), 20, TAKE)]);
+    assert_eq!(found, [""; 0]);
+}
+
+/// A container has acquired the lock before the run.
+#[test]
+fn a_renewal_reveals_the_true_holder() {
+    let found = holds(&[
+        (ALL, Some(0), 10, TAKE),
+        (ALL, Some(1), 20, "PEXPIRE a 100"),
+    ]);
+    assert_eq!(found, ["0 a 10..20", "1 a 20..120"]);
+}
+
+#[test]
+fn readers_and_slots_are_holders_and_other_keys_of_the_library_are_not() {
+    let found = holds(&[
+        (ALL, Some(0), 10, "ZADD a GT 110 first"),
+        (ALL, Some(1), 20, "ZADD a GT 120 second"),
+        (ALL, Some(1), 20, "PEXPIRE a 100"),
+        (ALL, Some(1), 30, "ZREM a second"),
+        (ALL, Some(2), 40, "SET redlock-quorum:slot:1:b t NX PX 100"),
+        (ALL, Some(2), 40, "SET redlock-quorum:semaphore:b 3 PX 100"),
+    ]);
+    assert_eq!(found, ["0 a 10..110", "1 a 20..30!", "2 slot:1:b 40..140"]);
+}

@@ -1,0 +1,195 @@
+//! The part of a run's log that concerns the user's service. Times are nanoseconds on the machine's
+//! clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use redlock_console::clock::nanos;
+
+use super::locks::{ObservedHold, ObservedLocks};
+use crate::chaos::plan::FaultAction;
+use crate::chaos::run_log::{AppliedFault, RunLog};
+
+/// How many of the latest lines of each source are kept in memory. The files have all lines.
+const LINES_KEPT: usize = 20_000;
+/// How long after a fault the commands that were already sent may still be reported. A lock that an
+/// instance holds after this time was held when the fault took effect.
+pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(50);
+
+/// The origin of a line of output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    /// The command of `--check`.
+    Check,
+    Instance(usize),
+    /// The commands that a scenario uses as faults.
+    Faults,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OutputLine {
+    pub(crate) at: u64,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ServiceLog {
+    pub(crate) instances: Vec<InstanceLog>,
+    pub(crate) locks: ObservedLocks,
+    /// The nodes on which locks cannot be observed, with the reasons.
+    pub(crate) unmonitored: BTreeMap<usize, String>,
+    /// The latest lines of each source that has printed any.
+    pub(crate) output: BTreeMap<Source, VecDeque<OutputLine>>,
+    /// The check, if the user has given one.
+    pub(crate) check: Option<Check>,
+}
+
+#[derive(Debug)]
+pub(crate) struct InstanceLog {
+    pub(crate) name: String,
+    /// When the instance first exited by itself.
+    pub(crate) exited_at: Option<u64>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Check {
+    /// The command, with passwords removed.
+    pub(crate) command: String,
+    pub(crate) outcome: CheckOutcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum CheckOutcome {
+    /// The run ended before the faults began.
+    NotRun,
+    Passed,
+    /// Holds a phrase about the command, such as "ended with exit status: 1".
+    Failed(String),
+}
+
+/// A fault that hit an instance while the instance held a lock.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Hit<'a> {
+    pub(crate) fault: &'a AppliedFault,
+    pub(crate) hold: &'a ObservedHold,
+    /// The hold with which another instance took the lock over after it had expired.
+    pub(crate) successor: Option<&'a ObservedHold>,
+}
+
+impl Source {
+    /// Returns the name of the source's file in the report's directory.
+    pub(crate) fn file_name(self) -> String {
+        match self {
+            Self::Check => "check.log".to_owned(),
+            Self::Instance(number) => format!("instance-{number}.log"),
+            Self::Faults => "faults.log".to_owned(),
+        }
+    }
+}
+
+impl OutputLine {
+    /// Formats the line with its time, in seconds since `began_at`.
+    pub(crate) fn with_time(&self, began_at: u64) -> String {
+        let seconds = Duration::from_nanos(self.at.saturating_sub(began_at)).as_secs_f64();
+        format!("{seconds:8.3}  {}", self.text)
+    }
+}
+
+impl ServiceLog {
+    pub(crate) fn handle_output(&mut self, source: Source, line: OutputLine) {
+        let lines = self.output.entry(source).or_default();
+        if lines.len() == LINES_KEPT {
+            lines.pop_front();
+        }
+        lines.push_back(line);
+    }
+
+    fn lines(&self, source: Source) -> impl DoubleEndedIterator<Item = &OutputLine> {
+        self.output.get(&source).into_iter().flatten()
+    }
+
+    /// Returns the lines of a source after `time`, or none if the first of them is not in memory
+    /// any more.
+    pub(crate) fn lines_after(
+        &self,
+        source: Source,
+        time: u64,
+    ) -> impl Iterator<Item = &OutputLine> {
+        let lines = self.output.get(&source);
+        let lines = lines.filter(|lines| lines.len() < LINES_KEPT || lines[0].at <= time);
+        let lines = lines.into_iter().flatten();
+        lines.skip_while(move |line| line.at <= time)
+    }
+
+    /// Returns the last `count` lines of a source.
+    pub(crate) fn tail(&self, source: Source, count: usize) -> impl Iterator<Item = &OutputLine> {
+        let all = self.output.get(&source).map_or(0, VecDeque::len);
+        self.lines(source).skip(all.saturating_sub(count))
+    }
+
+    pub(crate) fn source_name(&self, source: Source) -> &str {
+        match source {
+            Source::Check => "the check",
+            Source::Instance(number) => &self.instances[number].name,
+            Source::Faults => "the commands of the scenario",
+        }
+    }
+
+    /// Describes the failure of the check, with the last line of its output.
+    pub(crate) fn check_failure(&self) -> Option<String> {
+        let CheckOutcome::Failed(how) = &self.check.as_ref()?.outcome else {
+            return None;
+        };
+        let mut lines = self.lines(Source::Check).map(|line| line.text.trim());
+        Some(match lines.rfind(|text| !text.is_empty()) {
+            Some(last) => format!("the check failed: {last}"),
+            None => format!("the check failed: it {how}"),
+        })
+    }
+}
+
+impl RunLog {
+    /// Returns the number of the instance that has this client number. The instances are numbered
+    /// after the tool's own clients.
+    pub(crate) fn instance_of(&self, client: usize) -> Option<usize> {
+        client.checked_sub(self.clients.len())
+    }
+
+    /// Returns the faults that paused, killed or cut off an instance while it held a lock.
+    pub(crate) fn hits(&self) -> impl Iterator<Item = Hit<'_>> {
+        self.faults.iter().filter_map(|fault| self.hit_by(fault))
+    }
+
+    /// Returns the hold that a fault has hit. Of several, it is the one that the fault was aimed at.
+    pub(crate) fn hit_by<'a>(&'a self, fault: &'a AppliedFault) -> Option<Hit<'a>> {
+        let FaultAction::Client { client, .. } = fault.action else {
+            return None;
+        };
+        let instance = self.instance_of(client)?;
+        let settled_at = fault.applied_at + nanos(SETTLE_TIME);
+        let settled_at = settled_at.min(fault.healed_at.unwrap_or(u64::MAX));
+        let holds = self.service.locks.holds();
+        let (earlier, later) = holds.split_at(holds.partition_point(|one| one.from <= settled_at));
+        let hold = earlier
+            .iter()
+            .filter(|hold| hold.instance == instance && hold.until > settled_at)
+            .max_by_key(|hold| Some(&hold.lock) == fault.aimed_at.as_ref())?;
+        let next = later
+            .iter()
+            .find(|next| next.lock == hold.lock && next.from >= hold.until);
+        let successor = next.filter(|next| next.instance != instance && !hold.is_released);
+        Some(Hit {
+            fault,
+            hold,
+            successor,
+        })
+    }
+}
+
+impl Hit<'_> {
+    /// Whether another instance had taken the lock before the fault was healed.
+    pub(crate) fn was_taken_over(&self) -> bool {
+        let healed_at = self.fault.healed_at.unwrap_or(u64::MAX);
+        self.successor.is_some_and(|next| next.from < healed_at)
+    }
+}

@@ -1,0 +1,85 @@
+//! The lock settings of a run, combined from the scenario, the file, the environment and the flags.
+
+use redlock_quorum::{NodeOptions, RedlockBuilder};
+
+use super::Args;
+use super::scenario::{self, Scenario};
+use super::target_nodes::NodeSource;
+
+/// Returns a builder with the clients' settings, which are not validated yet.
+///
+/// The user's `ttl` may exceed the scenario's `max_ttl`, which is set low to keep quarantines
+/// short. In that case the scenario's `max_ttl` is removed.
+pub(super) fn combine(args: &Args, kind: &NodeSource, scenario: &mut Scenario) -> RedlockBuilder {
+    let builder = placeholder_settings_builder(args, kind, scenario);
+    let mistakes = builder.clone().settings().err();
+    if !mistakes.iter().flatten().any(|one| one.setting() == "ttl") {
+        return builder;
+    }
+    let settings = &mut scenario.settings;
+    settings.retain(|assignment| assignment.setting != "max_ttl");
+    placeholder_settings_builder(args, kind, scenario)
+}
+
+/// Returns a builder with the clients' settings. It has the right number of nodes but placeholder
+/// URLs, because the nodes are started only after the settings have been validated.
+fn placeholder_settings_builder(
+    args: &Args,
+    kind: &NodeSource,
+    scenario: &Scenario,
+) -> RedlockBuilder {
+    let url = |node: usize| match kind {
+        // Validation rejects TLS settings unless some node uses TLS. The containers may use it, so
+        // make one placeholder a TLS URL.
+        NodeSource::Containers(_) if node == 1 => "rediss://127.0.0.1:1".to_owned(),
+        NodeSource::Containers(_)
+        | NodeSource::Local
+        | NodeSource::Docker
+        | NodeSource::Urls(_) => {
+            format!("redis://127.0.0.1:{node}")
+        }
+    };
+    let nodes: Vec<String> = (1..=scenario.nodes.len()).map(url).collect();
+    let mut builder = scenario.client_builder();
+    if let Some(file) = &args.config {
+        builder = builder.file(file);
+    }
+    builder = builder
+        .environment()
+        .flag("--nodes", "nodes", &nodes.join(","));
+    for (setting, value) in &args.set {
+        builder = builder.flag(&format!("--set {setting}"), setting, value);
+    }
+    if kind.is_ours() {
+        builder = builder.without_login_and_tls();
+    }
+    builder.next_nodes([] as [NodeOptions; 0])
+}
+
+/// Returns names for the local nodes to start, one for each node in the `--config` file. Returns
+/// `None` without a valid file. The nodes listed in the file are never contacted.
+pub(super) fn node_names_from_config(args: &Args) -> Option<Vec<String>> {
+    // Errors in the file are reported later, together with those of all other settings.
+    let settings = redlock_quorum::Redlock::builder()
+        .file(args.config.as_ref()?)
+        .next_nodes([] as [NodeOptions; 0])
+        .without_login_and_tls()
+        .settings()
+        .ok()?;
+    Some(
+        (0..settings.nodes())
+            .map(scenario::local_node_name)
+            .collect(),
+    )
+}
+
+/// Returns the settings that were set explicitly, for the report. The node list is omitted because
+/// the report shows it elsewhere. The library masks passwords.
+pub(super) fn explicit_settings(settings: &redlock_quorum::Settings) -> Vec<(String, String)> {
+    let chosen = settings.effective().filter(|(setting, _, place)| {
+        **place != redlock_quorum::SettingOrigin::Default && setting.name() != "nodes"
+    });
+    chosen
+        .map(|(setting, value, _)| (setting.name().to_owned(), value))
+        .collect()
+}
