@@ -10,11 +10,10 @@
 use std::collections::BTreeSet;
 
 use crate::config::Settings;
-use crate::eligibility::OtherClients;
 use crate::error::{NodeFailure, ReleaseError, Released, SettingOrigin, SettingsError, Votes};
 use crate::lock::{Guard, Leadership, Permit, WriteGuard};
 use crate::monitoring::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
-use crate::protocol::Retry;
+use crate::protocol::{OtherClients, Retry};
 
 /// Deprecated alias of the [`NodeResult`] of a removal.
 #[deprecated(note = "is `NodeResult<Removal>`")]

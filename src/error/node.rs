@@ -3,11 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::protocol::{MembershipRefusal, VoteRefusal};
 use crate::types::QuarantineCause;
 
 // Besides its message here, a new variant needs:
 // - a name in `kind`, and an entry in `NodeStatus::is_connected` if the connection stays open;
-// - code that detects it: in `group/vote_filter.rs` if the node stays connected, or in
+// - code that detects it: in `protocol/eligibility/snapshot.rs` if the node stays connected, or in
 //   `node/server_facts.rs` if the node is not used until the cause is gone;
 // - advice in `advice.rs`, and a case in that module's test, which requires a row in
 //   `docs/messages.md`.
@@ -223,6 +224,19 @@ pub enum NodeFailure {
 }
 
 impl NodeFailure {
+    /// The failure by which users learn why a vote does not count.
+    pub(crate) fn from_refusal(refusal: VoteRefusal) -> Self {
+        match refusal {
+            VoteRefusal::NotObserved => Self::NotObserved,
+            VoteRefusal::Membership(MembershipRefusal::ChangeNotDone) => Self::NodesNotYetInUse,
+            VoteRefusal::Membership(MembershipRefusal::Retired) => Self::NodesGivenUp,
+            VoteRefusal::Membership(MembershipRefusal::Conflict) => Self::NodesInDispute,
+            VoteRefusal::Membership(MembershipRefusal::SubsetOfOlder) => Self::NodesLeftOut,
+            VoteRefusal::Quarantined { left, cause } => Self::Quarantined { left, cause },
+            VoteRefusal::SlowReply { timeout } => Self::NoAnswer { after: timeout },
+        }
+    }
+
     /// A short name for the kind of failure, without details, for counters and metric labels.
     #[must_use]
     pub fn kind(&self) -> &'static str {

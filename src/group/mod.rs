@@ -1,11 +1,11 @@
-//! The node group: all nodes of one client, with their connections, the filter that decides whose
-//! votes count, and the fan-out of commands to them.
+//! The node group: all nodes of one client, with their connections, their eligibility tracker, and
+//! the fan-out of commands to them.
 
 mod connect;
 mod fanout;
 #[cfg(any(feature = "config", feature = "tls"))]
 mod file_reload;
-mod vote_filter;
+mod pending_acquire;
 mod watchdog_thread;
 
 use std::sync::Arc;
@@ -17,15 +17,18 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 use tokio_util::context::TokioContext;
 
-use crate::config::{LeaseTerms, Settings};
+use crate::config::Settings;
 use crate::counters::Counters;
-use crate::eligibility::{AnnouncedSettings, ClockGuard, EligibilityTracker};
+use crate::eligibility::EligibilityTracker;
 use crate::error::{LockError, NodeFailure, NodeVote, Taken, Votes};
 use crate::node::{
     Command, ConnectionRole, FenceGc, KeyReply, Link, Node, NodeContext, Notifications,
     PendingReply,
 };
-use crate::protocol::{ANNOUNCED_TTL_MAX, NodeSet, RestartGuard, RoundFailure, Vote};
+use crate::protocol::{
+    ANNOUNCED_TTL_MAX, EligibilitySettings, NodeSet, RestartGuard, RoundFailure, Snapshot, Vote,
+    VoteRefusal,
+};
 use crate::types::sync::spawn_on;
 use crate::types::{Claim, Env, Moment, NodeId, Ttl};
 
@@ -33,7 +36,7 @@ pub(crate) use connect::{Network, SideRuntime, TcpNetwork};
 #[cfg(test)]
 pub(crate) use connect::{NetworkWithoutWatchdog, TAKEOVERS_MAX};
 pub(crate) use fanout::{AsVote, Fanout, Reply, take_ready_reply, vote_of};
-pub(crate) use vote_filter::{PendingAcquire, VoteFilter};
+pub(crate) use pending_acquire::PendingAcquire;
 
 /// The live connection to each node, or the reason why there is none, in configuration order.
 pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
@@ -54,7 +57,6 @@ pub(crate) struct NodeGroup {
     pub(crate) settings: Settings,
     pub(crate) env: Arc<dyn Env>,
     pub(crate) tracker: Arc<EligibilityTracker>,
-    pub(crate) filter: Arc<VoteFilter>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) notifications: Arc<Notifications>,
     /// The runtime of the nodes' tasks. The renewer runs here too, because a lock may be acquired
@@ -64,36 +66,47 @@ pub(crate) struct NodeGroup {
     nodes: Vec<Node>,
 }
 
-/// Creates the eligibility tracker of a client that has not observed any node yet.
-fn new_tracker(
-    settings: &Settings,
-    names: Vec<Arc<str>>,
-    now: Moment,
-    check_leases: impl Fn() + Send + Sync + 'static,
-) -> EligibilityTracker {
+pub(crate) fn eligibility_settings(settings: &Settings) -> EligibilitySettings {
     let values = &settings.values;
-    let quorum = settings.quorum;
-    let max_ttl = settings.max_ttl.min(Ttl::from_duration(ANNOUNCED_TTL_MAX));
-    let clocks = ClockGuard::new(
-        values.clock_guard,
-        values.drift,
-        max_ttl,
-        quorum,
-        check_leases,
-    );
-    let guard = RestartGuard {
-        guarding: values.restart_guard,
-        clock_drift_factor: values.drift.factor,
-        eviction: values.eviction,
-        max_ttl,
-        all_nodes_local: settings.all_nodes_local,
-    };
-    let terms = AnnouncedSettings {
+    EligibilitySettings {
+        quorum: settings.quorum,
+        restart_guard: RestartGuard {
+            guarding: values.restart_guard,
+            clock_drift_factor: values.drift.factor,
+            eviction: values.eviction,
+            max_ttl: settings.max_ttl.min(Ttl::from_duration(ANNOUNCED_TTL_MAX)),
+            all_nodes_local: settings.all_nodes_local,
+        },
+        clock_guard: values.clock_guard,
+        drift: values.drift,
+        default_ttl: settings.ttl,
+        node_timeout: values.node_timeout,
         retention: values.fence_retention().as_secs(),
         is_read_only: values.is_read_only,
         new_nodes: values.new_nodes,
-    };
-    EligibilityTracker::new(names, quorum, terms, guard, now, clocks)
+    }
+}
+
+/// Filters the reply to an extension or a restore that was sent on `link` at `sent_at`. A grant
+/// that does not count is replaced by the reason why.
+pub(crate) fn filter_renewal<A: AsVote>(
+    tracker: &EligibilityTracker,
+    node: NodeId,
+    link: &Link,
+    sent_at: Moment,
+    reply: Reply<A>,
+) -> Reply<A> {
+    if vote_of(&reply) != Vote::Granted {
+        return reply;
+    }
+    let refusal = tracker.read(|snapshot| snapshot.renewal_refusal(node, link.process(), sent_at));
+    refusal.map(NodeFailure::from_refusal).map_or(reply, Err)
+}
+
+/// The nodes to which `links` has a live connection.
+pub(crate) fn linked_nodes(links: &Links) -> NodeSet {
+    let nodes = (0..links.len()).map(NodeId);
+    nodes.filter(|node| links[node.0].is_ok()).collect()
 }
 
 impl NodeGroup {
@@ -114,7 +127,13 @@ impl NodeGroup {
             .map(|url| Arc::clone(&url.name))
             .collect();
         let counts = Arc::new(Counters::new(&names, Arc::clone(&env)));
-        let tracker = Arc::new(new_tracker(&settings, names, env.now(), check_leases));
+        let tracker = EligibilityTracker::new(
+            names,
+            eligibility_settings(&settings),
+            env.now(),
+            check_leases,
+        );
+        let tracker = Arc::new(tracker);
         let notifications = Arc::new(notifications);
         let nodes = settings.nodes.iter().enumerate().map(|(i, url)| {
             Node::start(NodeContext {
@@ -136,6 +155,7 @@ impl NodeGroup {
                 fence_gc: (!values.is_read_only)
                     .then(|| FenceGc::new(values.fence_retention(), values.max_clock_skew)),
                 round_trip: Arc::default(),
+                is_read_only: values.is_read_only,
                 node: NodeId(i),
                 tracker: Arc::clone(&tracker),
                 counters: Arc::clone(&counts),
@@ -144,7 +164,6 @@ impl NodeGroup {
         });
         let nodes = nodes.collect();
         Self {
-            filter: Arc::new(VoteFilter::new(&settings, Arc::clone(&tracker))),
             settings,
             env,
             tracker,
@@ -179,7 +198,11 @@ impl NodeGroup {
     /// Reads the state of all nodes again if the last readings (observations) have expired because
     /// the process was paused.
     pub(crate) async fn refresh_observations(&self) {
-        if self.tracker.has_stale_observations(self.now()) {
+        let now = self.now();
+        if self
+            .tracker
+            .read(|snapshot| snapshot.has_stale_observations(now))
+        {
             Box::pin(self.with_timers(self.observe_until_eligible())).await;
         }
     }
@@ -207,11 +230,15 @@ impl NodeGroup {
         self.wait_first_attempts().await;
         // The nodes' votes do not count until the node list is announced.
         let all = self.settings.node_timeout();
-        let _ = tokio::time::timeout(all, self.tracker.wait_until_announced(|_| false)).await;
+        let is_announced_to_all = |snapshot: &Snapshot| {
+            let connected = snapshot.connected_nodes();
+            connected.without(snapshot.announced_nodes()).is_empty()
+        };
+        let _ = tokio::time::timeout(all, self.tracker.wait_until(is_announced_to_all)).await;
         if quorum.is_met_by(self.connected_nodes()) {
-            let enough = self
-                .tracker
-                .wait_until_announced(|nodes| quorum.is_met_by(nodes));
+            let enough = self.tracker.wait_until(|snapshot| {
+                is_announced_to_all(snapshot) || quorum.is_met_by(snapshot.announced_nodes())
+            });
             let _ = tokio::time::timeout(timeout, enough).await;
         }
     }
@@ -234,18 +261,14 @@ impl NodeGroup {
     /// Triggers an observation of all nodes, and waits for at most a node timeout until a quorum is
     /// eligible again. Some nodes may have to reconnect first.
     async fn observe_until_eligible(&self) {
-        self.tracker.clock_guard.pause_suspected.set(());
+        self.tracker.observe_all();
         let enough = async {
             loop {
-                let version = self.tracker.version();
+                let changed = self.tracker.changed();
                 if self.settings.quorum.is_met_by(self.eligible_nodes()) {
                     return;
                 }
-                let _ = tokio::time::timeout(
-                    ELIGIBILITY_POLL_INTERVAL,
-                    self.tracker.wait_for_change_since(version),
-                )
-                .await;
+                let _ = tokio::time::timeout(ELIGIBILITY_POLL_INTERVAL, changed).await;
             }
         };
         let _ = tokio::time::timeout(self.settings.node_timeout(), enough).await;
@@ -283,8 +306,9 @@ impl NodeGroup {
     /// The connected nodes whose grants count now.
     fn eligible_nodes(&self) -> NodeSet {
         let now = self.now();
+        let snapshot = self.tracker.snapshot();
         let live = self.connected_nodes().iter();
-        live.filter(|node| self.filter.default_grant_refusal(*node, now).is_none())
+        live.filter(|node| snapshot.default_grant_refusal(*node, now).is_none())
             .collect()
     }
 
@@ -292,7 +316,7 @@ impl NodeGroup {
     /// this only once no lock is held. Gives up on a node that sends no reply for `limit`.
     pub(crate) async fn flush_and_retire(&self, limit: Duration) {
         join_all(self.nodes.iter().map(|node| node.flush(limit))).await;
-        self.tracker.stop_announcing();
+        self.tracker.shut_down();
     }
 
     pub(crate) fn now(&self) -> Moment {
@@ -369,50 +393,22 @@ impl NodeGroup {
     /// suppressed, so that the error blames the nodes that are down.
     pub(crate) fn grant_refusal(
         &self,
+        snapshot: &Snapshot,
         node: NodeId,
         links: &Links,
         now: Moment,
         latest_start: Moment,
     ) -> Option<NodeFailure> {
-        let link = links[node.0].as_ref().ok()?;
-        let refusal = self.filter.refusal_on_link(node, link, now, latest_start)?;
-        let connected = self
-            .node_ids()
-            .filter(|node| links[node.0].is_ok())
-            .collect();
-        let is_of_use = self.settings.quorum.is_met_by(connected);
-        (is_of_use || refusal != NodeFailure::NotObserved).then_some(refusal)
+        let process = links[node.0].as_ref().ok()?.process();
+        let refusal = snapshot.grant_refusal_of_process(node, process, now, latest_start)?;
+        let is_relevant = refusal != VoteRefusal::NotObserved
+            || self.settings.quorum.is_met_by(linked_nodes(links));
+        is_relevant.then(|| NodeFailure::from_refusal(refusal))
     }
 
     pub(crate) fn is_quarantined(&self, node: NodeId, now: Moment) -> bool {
-        let refusal = self.filter.default_grant_refusal(node, now);
-        self.node(node).link().is_ok() && matches!(refusal, Some(NodeFailure::Quarantined { .. }))
-    }
-
-    /// The latest time at which a lease with these terms may start.
-    ///
-    /// After a jump of a node's clock, that node's grant counts only after a delay. The attempt may
-    /// wait for such a grant until the returned time. If the other nodes form a quorum without any
-    /// delay, the result is `now`.
-    pub(crate) fn latest_lease_start(
-        &self,
-        links: &Links,
-        terms: LeaseTerms,
-        now: Moment,
-    ) -> Moment {
-        let validity = self.settings.values.drift.validity(terms.ttl);
-        let latest = now + validity.saturating_sub(terms.min_validity);
-        if !self.tracker.clock_guard.clock_jumps.has_recent_jump(now) {
-            return latest;
-        }
-        let count_at_once = self.node_ids().filter(|node| {
-            links[node.0].is_ok() && self.filter.grant_refusal(*node, now, now).is_none()
-        });
-        if self.settings.quorum.is_met_by(count_at_once.collect()) {
-            now
-        } else {
-            latest
-        }
+        let refusal = (self.tracker).read(|snapshot| snapshot.default_grant_refusal(node, now));
+        self.node(node).link().is_ok() && matches!(refusal, Some(VoteRefusal::Quarantined { .. }))
     }
 
     /// Sends a command to the given nodes. The other nodes take no part in the round.
@@ -434,10 +430,10 @@ impl NodeGroup {
         handle: H,
     ) -> Fanout<impl Future<Output = Reply<KeyReply>> + Unpin + use<H>> {
         self.fan_out(nodes, |node, link| {
-            let filter = Arc::clone(&self.filter);
+            let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
             link.mux.send(command.clone()).map(move |reply| {
-                let reply = filter.filter_renewal(node, &link, sent_at, reply);
+                let reply = filter_renewal(&tracker, node, &link, sent_at, reply);
                 handle(node, vote_of(&reply));
                 reply
             })

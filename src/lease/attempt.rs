@@ -17,12 +17,14 @@ use super::shared_lease::{SharedLease, handle_acquire_reply};
 use crate::clock::TokioTimer;
 use crate::config::{HoldOptions, LeaseTerms};
 use crate::error::{LockError, NodeVote};
-use crate::group::{Fanout, NodeGroup, PendingAcquire, vote_of};
+use crate::group::{Fanout, NodeGroup, PendingAcquire, linked_nodes, vote_of};
 use crate::node::{AcquireOutcome, Denial, acquire as acquire_keys, raise_fence};
 use crate::protocol::{
     Attempt, AttemptStep, Decision, FenceProposal, NodeSet, Retry, Role, Round, RoundFailure,
 };
-use crate::types::{Claim, FencingToken, Moment, Timer as _, Token, format_leader_label};
+use crate::types::{
+    Claim, FencingToken, GuardMode, Moment, Timer as _, Token, format_leader_label,
+};
 
 /// The maximum number of tries in one call of [`attempt`]. A failed try is repeated at once in
 /// three cases: with another semaphore slot, with a new leader term, or after a reconnect. A few
@@ -334,10 +336,11 @@ fn send_acquire(
     let mut fanout = Fanout::new(nodes.settings.quorum);
     let mut state = lease.lock_state();
     let sent_at = state.state.sent_at();
-    let latest_start = nodes.latest_lease_start(&links, terms, sent_at);
+    let snapshot = nodes.tracker.snapshot();
+    let latest_start = snapshot.latest_lease_start(linked_nodes(&links), terms, sent_at);
     for (node, link) in nodes.node_ids().zip(&links) {
         let failure = match link {
-            Ok(_) => nodes.grant_refusal(node, &links, sent_at, latest_start),
+            Ok(_) => nodes.grant_refusal(&snapshot, node, &links, sent_at, latest_start),
             Err(failure) => Some(failure.clone()),
         };
         if let Some(failure) = failure {
@@ -360,14 +363,14 @@ fn send_acquire(
         lease.token(),
         terms.ttl,
         state.state.fence().map(FencingToken::new),
-        nodes.tracker.clock_guard.is_enabled(),
+        nodes.settings.values.clock_guard == GuardMode::On,
     );
     for (node, link) in nodes.node_ids().zip(links) {
         let Ok(link) = link else { continue };
         state.state.handle_queued(node, link.epoch);
         let acquiring = PendingAcquire {
             reply: link.mux.send(command.clone()),
-            filter: Arc::clone(&nodes.filter),
+            tracker: Arc::clone(&nodes.tracker),
             node,
             latest_start,
         };

@@ -17,6 +17,7 @@ use super::loss_errors::build_loss;
 use super::release::{send_releases, unconfirmed_error};
 use crate::clock::TokioTimer;
 use crate::config::{HoldOptions, LeaseTerms, Settings};
+use crate::eligibility::{ClockJumpsVersion, EligibilityTracker};
 use crate::error::{Loss, NodeVote, ReleaseError, Released};
 use crate::group::{Fanout, PendingAcquire, Reply, take_ready_reply, vote_of};
 use crate::node::{AcquireOutcome, DeleteReply, PendingReply, Release};
@@ -66,6 +67,8 @@ pub(crate) struct SharedLease {
 
 pub(super) struct LeaseInner {
     pub(super) state: LeaseState,
+    /// The version of the clock jumps that `state` has.
+    jumps_version: ClockJumpsVersion,
     /// The replies that were still pending when the attempt was decided. They are kept because they
     /// still count for the lease, and because dropping one would withdraw a command that has not
     /// left the process.
@@ -90,9 +93,10 @@ impl SharedLease {
         let nodes = &coordinator.nodes;
         let quorum = nodes.settings.quorum;
         let drift = nodes.settings.values.drift;
-        let jumps = Arc::clone(&nodes.tracker.clock_guard.clock_jumps);
+        let (jumps, jumps_version) = nodes.tracker.clock_jumps();
         let state = LeaseInner {
             state: LeaseState::new(quorum, drift, jumps, terms, fence, nodes.now()),
+            jumps_version,
             late_replies: Vec::new(),
             check_at: Moment::NEVER,
             loss: None,
@@ -208,8 +212,16 @@ impl SharedLease {
         .await
     }
 
+    /// Locks the lease's state, and passes it the latest clock jumps. This is the only access to
+    /// the state, so no deadline is computed without a jump that the client has already noticed.
     pub(super) fn lock_state(&self) -> MutexGuard<'_, LeaseInner> {
-        self.inner.lock()
+        let mut inner = self.inner.lock();
+        inner.update_clock_jumps(self.tracker());
+        inner
+    }
+
+    fn tracker(&self) -> &EligibilityTracker {
+        &self.coordinator.nodes.tracker
     }
 
     // While the lock is held
@@ -225,7 +237,7 @@ impl SharedLease {
         let schedule = &self.coordinator.schedule;
         let mut state = self.lock_state();
         let now = self.coordinator.nodes.now();
-        state.handle_late_replies(now);
+        state.handle_late_replies(self.tracker(), now);
         let Some(mut state) = self.check_held(state) else {
             return NodeSet::EMPTY;
         };
@@ -278,7 +290,7 @@ impl SharedLease {
         handle: impl FnOnce(&mut LeaseState, Moment) -> T,
     ) -> T {
         let lost_at = match vote {
-            Vote::Denied => self.coordinator.nodes.filter.state_lost_at(node),
+            Vote::Denied => self.tracker().read(|snapshot| snapshot.state_lost_at(node)),
             Vote::Granted | Vote::Unknown => None,
         };
         self.update_state(|hold, now| {
@@ -297,7 +309,7 @@ impl SharedLease {
         // mutex could extend a lease that other threads have already seen end.
         let now = self.coordinator.nodes.now();
         // Handle the replies to the acquire request first, because they precede this event.
-        state.handle_late_replies(now);
+        state.handle_late_replies(self.tracker(), now);
         let handled = handle(&mut state.state, now);
         if let Some(mut state) = self.check_held(state) {
             let schedule = &self.coordinator.schedule;
@@ -394,7 +406,7 @@ impl SharedLease {
         coordinator
             .schedule
             .remove(state.check_at, self.number, now);
-        state.withdraw_unsent_acquires(now);
+        state.withdraw_unsent_acquires(self.tracker(), now);
         // Unlock first, because loggers and wakers run foreign code that may block.
         drop(state);
         if is_thread_muted() {
@@ -451,7 +463,7 @@ impl SharedLease {
         let Coordinator { nodes, queues, .. } = &*self.coordinator;
         let mut state = self.lock_state();
         if state.state.is_attempt_in_progress() {
-            state.withdraw_unsent_acquires(nodes.now());
+            state.withdraw_unsent_acquires(self.tracker(), nodes.now());
             drop(state);
             let notifying = queues.notify_targets(&self.claim, notified);
             self.release_keys(&self.token, &notifying, KeySet::EMPTY);
@@ -496,10 +508,20 @@ impl Drop for SharedLease {
 }
 
 impl LeaseInner {
+    fn update_clock_jumps(&mut self, tracker: &EligibilityTracker) {
+        if self.jumps_version != tracker.clock_jumps_version() {
+            let (jumps, version) = tracker.clock_jumps();
+            self.state.handle_clock_jumps(jumps);
+            self.jumps_version = version;
+        }
+    }
+
     /// Handles the late replies to the acquire request that have arrived by now. Stops waiting for
     /// the rest after [`LATE_REPLY_TIMEOUT`].
-    fn handle_late_replies(&mut self, now: Moment) {
+    fn handle_late_replies(&mut self, tracker: &EligibilityTracker, now: Moment) {
         while let Some((node, reply)) = take_ready_reply(&mut self.late_replies) {
+            // The reply may have arrived, and revealed a jump, after the state was locked.
+            self.update_clock_jumps(tracker);
             handle_acquire_reply(&mut self.state, node, &reply, now);
         }
         if self.late_replies.is_empty() || LATE_REPLY_TIMEOUT <= self.state.sent_at().until(now) {
@@ -510,8 +532,8 @@ impl LeaseInner {
 
     /// Withdraws the acquire commands that have not left the process yet, and stops waiting for the
     /// replies to the others.
-    fn withdraw_unsent_acquires(&mut self, now: Moment) {
-        self.handle_late_replies(now);
+    fn withdraw_unsent_acquires(&mut self, tracker: &EligibilityTracker, now: Moment) {
+        self.handle_late_replies(tracker, now);
         for (node, acquiring) in std::mem::take(&mut self.late_replies) {
             if acquiring.reply.withdraw() {
                 self.state.handle_withdrawn(node);

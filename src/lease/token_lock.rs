@@ -70,7 +70,7 @@ impl TokenKeys<'_> {
         let taken_ms = LockValue::new(self.token.as_bytes()).requested_at_ms();
         let rolled_back = nodes
             .tracker
-            .nodes_rolled_back_since(taken_ms.unwrap_or(0) * 1000);
+            .read(|snapshot| snapshot.nodes_rolled_back_since(taken_ms.unwrap_or(0) * 1000));
         if !quorum.is_met_without(rolled_back) {
             return Err(already_ended_error(nodes, self.claim));
         }

@@ -81,7 +81,7 @@ impl NodeGroup {
     ) -> Inspection {
         let replies = self.node_ids().zip(replies);
         let nodes = replies.map(|(node, reply)| self.build_node_inspection(node, reply.clone()));
-        let holders = self.tracker.active_quorums();
+        let holders = self.tracker.snapshot().active_quorums();
         Inspection::new(
             claim.clone(),
             self.settings.quorum,
@@ -99,7 +99,8 @@ impl NodeGroup {
             && seen.key == FoundKey::Absent
         {
             seen.may_have_lost_key = self
-                .filter
+                .tracker
+                .snapshot()
                 .default_grant_refusal(node, self.now())
                 .is_some();
         }
@@ -122,7 +123,7 @@ impl NodeGroup {
         let silent = self.node_ids().map(|node| {
             self.build_node_inspection(node, Err(NodeFailure::NoAnswer { after: limit }))
         });
-        let holders = self.tracker.active_quorums();
+        let holders = self.tracker.snapshot().active_quorums();
         let mut inspection =
             Inspection::new(claim, self.settings.quorum, holders, silent.collect());
         let reading = async {

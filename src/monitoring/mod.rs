@@ -16,9 +16,9 @@ use crate::group::NodeGroup;
 use crate::node::{Command, Link};
 use crate::types::NodeId;
 
-pub use crate::eligibility::{ListInUse, OtherClients};
 pub use crate::node::{Certificate, Declared, NodeFacts};
 pub use crate::protocol::ChangeProgress;
+pub use crate::protocol::{ListInUse, OtherClients};
 pub use crate::types::{Persistence, QuarantineCause};
 pub use inspection::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter, WorkEnd};
 pub use lock_operations::Removal;

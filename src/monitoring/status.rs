@@ -8,10 +8,10 @@ use std::time::Duration;
 #[cfg(feature = "serde")]
 use serde::ser::SerializeStruct as _;
 
-use crate::eligibility::{ListInUse, OtherClients};
 use crate::error::NodeFailure;
 use crate::node::{Certificate, NodeFacts};
 use crate::protocol::ClockReading;
+use crate::protocol::{ListInUse, OtherClients};
 
 /// The status of one node, as the client sees it. `Display` shows whether the node votes, or why
 /// not.

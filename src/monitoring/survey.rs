@@ -36,20 +36,21 @@ impl NodeGroup {
     pub(crate) fn node_statuses(&self) -> Vec<NodeStatus> {
         let links = self.links();
         let now = self.now();
-        let latest_start = self.filter.default_latest_start(now);
+        let snapshot = self.tracker.snapshot();
+        let latest_start = snapshot.default_latest_start(now);
         let nodes = self.node_ids().map(|node| {
             let link = links[node.0].as_ref();
             NodeStatus {
                 name: Arc::clone(self.node(node).name()),
                 failure: match link {
-                    Ok(_) if self.tracker.has_stopped_announcing() => Some(NodeFailure::ShutDown),
-                    Ok(_) => self.grant_refusal(node, &links, now, latest_start),
+                    Ok(_) if snapshot.is_shut_down() => Some(NodeFailure::ShutDown),
+                    Ok(_) => self.grant_refusal(&snapshot, node, &links, now, latest_start),
                     Err(failure) => Some(failure.clone()),
                 },
                 facts: self.node(node).facts(),
-                id: self.tracker.record_id(node),
-                others: self.tracker.other_clients(node),
-                lists: self.tracker.recorded_memberships(node),
+                id: snapshot.record_id(node).to_owned(),
+                others: snapshot.other_clients(node),
+                lists: snapshot.recorded_memberships(node),
                 master: link.ok().and_then(|link| link.discovered_address.clone()),
                 certificates: link.map_or_else(|_| Vec::new(), |link| link.certificates.clone()),
             }
@@ -101,10 +102,10 @@ impl NodeGroup {
         );
         let measured = self.query_each_node(|link| self.measure_node(link));
         let (addresses, measured) = join(addresses, measured).await;
-        let heard = join_all(
-            self.node_ids()
-                .map(|node| self.tracker.wait_for_other_clients_check(node)),
-        );
+        let heard = join_all(self.node_ids().map(|node| {
+            self.tracker
+                .wait_until(move |snapshot| !snapshot.is_other_clients_check_pending(node))
+        }));
         // If a node does not reply in time, its other clients stay unknown.
         let _ = tokio::time::timeout(self.settings.node_timeout(), heard).await;
         let surveys = self
@@ -123,7 +124,11 @@ impl NodeGroup {
 
     /// Returns the longest lease duration that any client of the nodes has announced.
     pub(crate) fn longest_max_ttl(&self) -> Duration {
-        let longest = self.tracker.longest_announced_ttl().as_duration();
+        let longest = self
+            .tracker
+            .snapshot()
+            .longest_announced_ttl()
+            .as_duration();
         // A value above `ANNOUNCED_TTL_MAX` has two parts. Its whole seconds are the duration, and
         // its milliseconds identify the client that announced it. Drop the milliseconds.
         if longest <= ANNOUNCED_TTL_MAX {

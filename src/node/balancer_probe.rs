@@ -1,23 +1,16 @@
-//! The load-balancer probe: detects an address that leads to several masters, as that of a load
-//! balancer or of a Kubernetes Service may. Two clients of such an address could hold one lock. A
-//! connection sees only one of the masters, so the probe opens further connections.
-//!
-//! These connections cost a node more than the lock of a short job does. So one client probes and
-//! stores the result on the server, and other clients of the same address use that result. A client
-//! that is routed to a different master finds no result there, and probes itself.
+//! The IO of the load-balancer probe: opens further connections to a node's address, and shares the
+//! result with other clients. `protocol/eligibility/probe.rs` has the purpose and the rules.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 
-use super::NodeContext;
 use super::commands::RECORD_KEY;
 use super::connection::{Pipeline, ReplyShape, Request, read_time};
 use super::dial::Dialer;
 use super::lock_multiplexer::Multiplexer;
-use super::server_facts::NodeFacts;
+use crate::protocol::{ProbePlan, ProbeResult};
 use crate::types::{Login, Moment, internal_key};
 
 /// How many connections a probe opens, all at once. If a balancer picks one of two masters at
@@ -25,10 +18,6 @@ use crate::types::{Login, Moment, internal_key};
 const PROBE_CONNECTIONS: usize = 8;
 /// The round trips of a probe connection: TCP, two for TLS, the login and the request.
 const PROBE_ROUND_TRIPS: usize = 5;
-/// After a probe has found a second master, this many consecutive probes must find none before the
-/// node is used. A single probe can miss the second master by chance, and the client reconnects
-/// every few seconds.
-pub(super) const CLEAN_PROBES_MIN: u32 = 3;
 
 /// The key that marks a server as suspect. While it exists, every client of the server runs its own
 /// probe.
@@ -44,74 +33,37 @@ const RUNNING_TTL_MS: u32 = 2000;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The tolerance in deciding whether a server started after our connection was lost. It is needed
-/// because a server rounds its uptime to whole seconds, and a busy client notices the loss late.
-const RESTART_MARGIN: Duration = Duration::from_secs(3);
-
-/// The server to which an address led until the connection was lost.
-#[derive(Clone)]
-pub(super) struct LastServer {
-    run_id: String,
-    until: Moment,
-}
-
-impl LastServer {
-    pub(super) fn new(facts: &NodeFacts, until: Moment) -> Self {
-        Self {
-            run_id: facts.run_id().to_owned(),
-            until,
-        }
-    }
-
-    /// Whether the server that reported `facts` may be this server after a restart. That is
-    /// possible only if it started after our connection was lost.
-    pub(super) fn may_have_restarted_as(&self, facts: &NodeFacts, now: Moment) -> bool {
-        facts.uptime() <= self.until.until(now) + RESTART_MARGIN
-    }
-}
-
 impl Dialer {
-    /// Whether the node's address also leads to a master other than the one behind `connection`. A
-    /// server whose node record has the same id does not count: it is a replica of that master, or
-    /// has replaced it in a failover.
+    /// Finds out whether the node's address also leads to a master other than the one behind
+    /// `connection`. A server whose node record has the same id does not count: it is a replica of
+    /// that master, or has replaced it in a failover.
     ///
     /// Probe connections may be refused or hang, so they have a timeout. The timeout grows with the
     /// time since `began`, when `connection` was opened, because a busy server is equally slow for
     /// every connection.
-    pub(super) async fn has_several_masters(
+    pub(super) async fn probe(
         &self,
+        plan: ProbePlan,
         login: &Login,
         connection: &Multiplexer,
-        facts: &NodeFacts,
-        last: Option<&LastServer>,
         began: Moment,
-    ) -> bool {
-        let NodeContext {
-            tracker,
-            node,
-            connector,
-            connect_timeout,
-            ..
-        } = &*self.config;
-        let Some(address) = connector.address_to_probe() else {
-            return false;
+    ) -> ProbeResult {
+        let context = &*self.config;
+        let Some(address) = context.connector.address_to_probe() else {
+            return ProbeResult::OneMaster;
         };
-        if last.is_some_and(|last| last.run_id == facts.run_id()) {
-            return false;
-        }
         let key = result_key(&address);
-        let is_read_only = tracker.settings.is_read_only;
-        let took = began.until(self.config.env.now());
-        let is_suspicious = self.clean_probes_needed.load(Ordering::Relaxed) > 0;
-        if !is_read_only
-            && !is_suspicious
-            && self
-                .is_probed_by_another_client(connection, &key, facts, last, began)
-                .await
-        {
-            return false;
+        let took = began.until(context.env.now());
+        let must_probe = match plan {
+            ProbePlan::Skip => false,
+            ProbePlan::AwaitOthers => !self.await_other_probe(connection, &key, began).await,
+            ProbePlan::RelyOnOthers => claim_probe(connection, &key).await == ProbeState::MustProbe,
+            ProbePlan::Probe | ProbePlan::ProbeSuspect => true,
+        };
+        if !must_probe {
+            return ProbeResult::OneMaster;
         }
-        let id = tracker.record_id(*node);
+        let id = (context.tracker).read(|snapshot| snapshot.record_id(context.node).to_owned());
         let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
         // Take the results in order of completion, so that a connection to a hung master does not
         // hold up the others.
@@ -121,22 +73,21 @@ impl Dialer {
             while let Some(is_another) = probes.next().await {
                 has_connected |= is_another.is_some();
                 if is_another == Some(true) {
-                    return true;
+                    return ProbeResult::SeveralMasters;
                 }
             }
-            false
+            ProbeResult::OneMaster
         };
-        // A timeout is inconclusive: the connection that hangs may have reached another master.
         let found = tokio::select! {
             biased;
             found = probing => Some(found),
-            () = wait_for_probe_timeout(connection, *connect_timeout / 2 + took * 2) => None,
+            () = wait_for_probe_timeout(connection, context.connect_timeout / 2 + took * 2) => None,
         };
-        let has_several = found.unwrap_or(is_suspicious);
-        if is_read_only {
-            return has_several;
+        let result = found.unwrap_or(plan.result_after_timeout());
+        if context.is_read_only {
+            return result;
         }
-        if has_several {
+        if result == ProbeResult::SeveralMasters {
             store_probe_state(connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         } else if has_connected {
             store_probe_state(connection, &key, ONE_MASTER, RESULT_TTL_MS).await;
@@ -145,24 +96,12 @@ impl Dialer {
             // clients probe at once, instead of one after the other.
             store_probe_state(connection, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
         }
-        has_several
+        result
     }
 
-    /// Whether this client can skip its probe and rely on another client's probe of the address. A
-    /// client that connects for the first time waits for that probe's result. A client that
-    /// reconnects after a server restart does not wait, because the locks it holds need the node.
-    async fn is_probed_by_another_client(
-        &self,
-        connection: &Multiplexer,
-        key: &str,
-        facts: &NodeFacts,
-        last: Option<&LastServer>,
-        began: Moment,
-    ) -> bool {
-        if let Some(last) = last {
-            return last.may_have_restarted_as(facts, self.config.env.now())
-                && claim_probe(connection, key).await != ProbeState::MustProbe;
-        }
+    /// Waits for the result of another client's probe of the address. Returns `true` if that probe
+    /// has found only this master, and `false` if this client has to probe.
+    async fn await_other_probe(&self, connection: &Multiplexer, key: &str, began: Moment) -> bool {
         loop {
             match claim_probe(connection, key).await {
                 ProbeState::OneMaster => return true,
@@ -186,7 +125,7 @@ impl Dialer {
             return None;
         };
         let is_another = !matches!(&ids[..], [Value::BulkString(other)] if other == id.as_bytes());
-        if is_another && !self.config.tracker.settings.is_read_only {
+        if is_another && !self.config.is_read_only {
             store_probe_state(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         }
         Some(is_another)

@@ -1,7 +1,6 @@
 //! The dialer, which opens a connection to a node and logs in.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,9 +25,6 @@ pub(super) struct Dialer {
     pub(super) config: Arc<NodeContext>,
     /// The step that the latest connection attempt has reached.
     pub(super) step: Mutex<ConnectStep>,
-    /// Keeps the node out of use after a load-balancer probe has found several masters. This many
-    /// more probes in a row must find a single master.
-    pub(super) clean_probes_needed: AtomicU32,
 }
 
 /// The step of a connection attempt: what the attempt is currently waiting for.
@@ -55,7 +51,6 @@ impl Dialer {
         Self {
             config,
             step: Mutex::new(ConnectStep::Credentials),
-            clean_probes_needed: AtomicU32::new(0),
         }
     }
 

@@ -11,7 +11,7 @@ use super::server_facts::NodeFacts;
 use super::transport::Certificate;
 use super::{NodeContext, node_record_codec};
 use crate::error::NodeFailure;
-use crate::protocol::NodeRecord;
+use crate::protocol::{NodeRecord, ProcessId};
 use crate::types::{Epoch, Subscription};
 
 /// The initial backoff before a failed subscription is retried.
@@ -36,9 +36,9 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// The `run_id` of the server process behind this connection.
-    pub(crate) fn run_id(&self) -> &str {
-        self.facts.run_id()
+    /// The server process behind this connection.
+    pub(crate) fn process(&self) -> &ProcessId {
+        self.facts.process()
     }
 
     /// Whether this connection is currently subscribed to notifications.

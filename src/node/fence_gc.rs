@@ -64,11 +64,28 @@ impl FenceGc {
             return None;
         }
         let ours = config.env.wall_micros();
-        let is_confirmed =
-            config
-                .tracker
-                .quorum_confirms_clock(ours, config.env.now(), self.max_clock_skew);
-        is_confirmed.then(|| self.build_step(ours))
+        self.is_confirmed(config, ours)
+            .then(|| self.build_step(ours))
+    }
+
+    /// Whether the wall clocks of a quorum agree with `ours`. One node is not enough: a node and a
+    /// client on the same host agree even if that host's clock is wrong.
+    fn is_confirmed(&self, config: &NodeContext, ours: u64) -> bool {
+        let now = config.env.now();
+        (config.tracker)
+            .read(|snapshot| snapshot.quorum_confirms_clock(ours, now, self.max_clock_skew))
+    }
+
+    /// Waits until a quorum confirms our wall clock, and returns it. Cancel safe.
+    async fn confirmed_wall_micros(&self, config: &NodeContext) -> u64 {
+        loop {
+            let changed = config.tracker.changed();
+            let ours = config.env.wall_micros();
+            if self.is_confirmed(config, ours) {
+                return ours;
+            }
+            changed.await;
+        }
     }
 }
 
@@ -81,12 +98,7 @@ pub(super) async fn run_fence_gc(mux: &Multiplexer, config: &NodeContext) -> Inf
     };
     let mut pause = PAUSE_MAX;
     loop {
-        // Wait until a quorum of nodes confirms our wall clock. One node is not enough: a node and
-        // a client on the same host agree even if that host's clock is wrong.
-        let ours = config
-            .tracker
-            .wait_for_confirmed_wall_clock(fence_gc.max_clock_skew, &*config.env)
-            .await;
+        let ours = fence_gc.confirmed_wall_micros(config).await;
         let step = Command::new(fence_gc.build_step(ours), |replies| {
             replies.parse("EVALSHA")
         });

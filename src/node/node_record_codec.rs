@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use redis::Value;
 
@@ -17,14 +18,9 @@ use super::lock_multiplexer::Multiplexer;
 use crate::error::NodeFailure;
 use crate::protocol::{
     AnnouncementTimes, ChangeProgress, ClockOffset, KnownPeer, Membership, MembershipUsage,
-    NodeRecord, RecordVersion, StateLoss,
+    NodeRecord, RecordVersion, StateLoss, WRITE_TRIES_MAX,
 };
 use crate::types::internal_key;
-
-/// The maximum number of tries to update the record. A try fails if another client writes first, so
-/// each failure means that some client has succeeded. When many clients connect at once, most of
-/// them therefore soon find nothing left to write.
-pub(super) const WRITE_TRIES_MAX: usize = 32;
 
 const TTL_PREFIX: &str = "ttl:";
 const LIST_PREFIX: &str = "list:";
@@ -41,7 +37,7 @@ pub(super) struct StoredRecord {
     version: [String; 2],
     /// The parsed node record; `None` if the hash is absent or lacks a required field. An
     /// incomplete record is no evidence of the node's history.
-    pub(super) record: Option<NodeRecord>,
+    pub(super) record: Option<Arc<NodeRecord>>,
     /// Whether an operator has declared the node new. Can be true before a record exists.
     pub(super) is_declared: bool,
     /// The leftover fields of an incomplete record, which the next write replaces.
@@ -58,7 +54,7 @@ impl StoredRecord {
         let fields = fields.ok_or_else(|| classify_errors::unexpected_reply("HGETALL", reply))?;
         let version = ["id", "sequence"]
             .map(|name| field_value(&fields, name).unwrap_or_default().to_owned());
-        let record = decode_record(&fields);
+        let record = decode_record(&fields).map(Arc::new);
         let is_declared = field_value(&fields, "declared").is_some();
         let remains = match &record {
             Some(_) => EncodedFields::new(),
@@ -374,17 +370,13 @@ pub(super) enum WriteOutcome {
 }
 
 impl StoredRecord {
-    /// Writes `record`, unless the stored record has changed since it was read. Sends nothing if
-    /// the two are equal.
+    /// Writes `record`, unless the stored record has changed since it was read.
     pub(super) async fn write_if_unchanged(
         &self,
         record: &NodeRecord,
         connection: &Multiplexer,
     ) -> Result<WriteOutcome, NodeFailure> {
-        if self.record.as_ref() == Some(record) {
-            return Ok(WriteOutcome::Written);
-        }
-        let replaced = self.record.as_ref().map(encode_record);
+        let replaced = self.record.as_deref().map(encode_record);
         let replaced = replaced.as_ref().unwrap_or(&self.leftover_fields);
         let (gone, changed) = diff_fields(replaced, encode_record(record));
         let part = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD_KEY));

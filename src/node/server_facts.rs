@@ -12,8 +12,8 @@ use super::commands::command::CompareAndDelete;
 use super::connection::{self, CLUSTER_MODE, Info, MODE_FIELDS, Pipeline, ReplyShape, Request};
 use super::transport::MasterSelection;
 use crate::error::NodeFailure;
-use crate::protocol::Durability;
-use crate::types::{Eviction, Persistence};
+use crate::protocol::{Durability, ProcessId, ServerIdentity, SlotState, StorageFacts};
+use crate::types::Persistence;
 
 /// The version of a server: major, minor and patch.
 type Version = (u32, u32, u32);
@@ -55,7 +55,7 @@ pub struct NodeFacts {
     mode: Option<String>,
     software: String,
     version: String,
-    run_id: String,
+    run_id: ProcessId,
     uptime: Duration,
     max_memory: u64,
     max_clients: Option<u64>,
@@ -64,16 +64,16 @@ pub struct NodeFacts {
     append_fsync: Option<String>,
     pub(super) config_access: ConfigAccess,
     /// The server's `master_replid`. A promotion changes it, but so do other events.
-    pub(super) replication_id: String,
+    replication_id: String,
     /// Whether the server has been a replica, as far as its replication state shows.
-    pub(super) was_replica: bool,
+    was_replica: bool,
     replicas: u64,
     /// The number of scripts in the server's script cache; `None` if the server does not report it.
     pub(super) cached_scripts: Option<u64>,
     is_rewriting: bool,
     was_rewritten: bool,
     /// The number of keys evicted since the server process started.
-    pub(super) evicted_keys: u64,
+    evicted_keys: u64,
 }
 
 /// The reason why a node cannot be used, with its facts if they are known.
@@ -193,7 +193,7 @@ impl NodeFacts {
         let (software, version) = info.software_and_version();
         if let Some(lacking) = REQUIRED_INFO_FIELDS
             .into_iter()
-            .find(|mark| info.get(mark).is_none())
+            .find(|field| info.text_or_empty(field).is_empty())
         {
             return Err(match info.mode() {
                 // A sentinel reports little more than its mode.
@@ -221,7 +221,7 @@ impl NodeFacts {
             mode: info.mode().map(str::to_owned),
             software: software.to_owned(),
             version: version.to_owned(),
-            run_id: info.text_or_empty("run_id").to_owned(),
+            run_id: ProcessId::new(info.text_or_empty("run_id")),
             uptime: Duration::from_secs(info.number_or_zero("uptime_in_seconds")),
             max_memory: info.number_or_zero("maxmemory"),
             max_clients: info.get("maxclients").and_then(|max| max.parse().ok()),
@@ -264,17 +264,32 @@ impl NodeFacts {
         Ok(())
     }
 
-    /// Fails if the server may evict keys and the settings do not allow that.
-    ///
-    /// Call this only after the node record is written, so that the record notes that the node
-    /// could lose writes. The server's own eviction counter cannot show that later, because a
-    /// restart resets it.
-    pub(super) fn check_eviction(&self, eviction: Eviction) -> Result<(), NodeFailure> {
-        match eviction {
-            Eviction::Refused if self.may_evict() => Err(NodeFailure::MayEvict {
-                policy: self.eviction_policy.clone(),
-            }),
-            Eviction::Refused | Eviction::Allowed => Ok(()),
+    pub(super) fn process(&self) -> &ProcessId {
+        &self.run_id
+    }
+
+    pub(super) fn identity(&self) -> ServerIdentity {
+        ServerIdentity {
+            process: self.run_id.clone(),
+            replication_id: self.replication_id.clone(),
+            was_replica: self.was_replica,
+            uptime: self.uptime,
+        }
+    }
+
+    /// `slot` is the state of our hash slot, if the server is a cluster member.
+    pub(super) fn storage(
+        &self,
+        selection: MasterSelection,
+        slot: Option<SlotState>,
+    ) -> StorageFacts {
+        StorageFacts {
+            persistence: self.persistence,
+            durability: self.durability(selection),
+            may_evict: self.may_evict(),
+            evicted_keys: self.evicted_keys,
+            looks_unused: self.looks_unused(),
+            slot,
         }
     }
 
@@ -288,7 +303,7 @@ impl NodeFacts {
     /// A server with replicas, or one that Sentinels or a cluster manage, is never durable. A
     /// replica that replaces it inherits its node record, but may lack its last grants. A server
     /// that may evict keys is not durable either.
-    pub(super) fn durability(&self, management: MasterSelection) -> Durability {
+    fn durability(&self, management: MasterSelection) -> Durability {
         let is_fixed = match management {
             MasterSelection::Direct => self.replicas == 0 && !self.is_member(),
             MasterSelection::ByVote => false,
@@ -316,15 +331,14 @@ impl NodeFacts {
         self.replicas > 0
     }
 
-    /// The server's uptime, if no client can have used the server as a node; otherwise `None`.
+    /// Whether no client seems to have used the server process as a node.
     ///
     /// The script cache is the evidence, because scripts survive a `FLUSHALL`. Each client loads at
     /// least two scripts before its first lock. A single cached script is no sign of use: it is the
     /// read-only permission check.
-    pub(super) fn uptime_if_never_used(&self) -> Option<Duration> {
+    fn looks_unused(&self) -> bool {
         let has_run_one_at_most = self.cached_scripts.is_some_and(|scripts| scripts <= 1);
-        let may_be_used = !has_run_one_at_most || self.was_replica || self.replicas > 0;
-        (!may_be_used).then_some(self.uptime)
+        has_run_one_at_most && !self.was_replica && self.replicas == 0
     }
 
     /// The server's replication role: `master` or `replica`.
@@ -366,7 +380,7 @@ impl NodeFacts {
     /// The random id of the server process, which changes with each restart.
     #[must_use]
     pub fn run_id(&self) -> &str {
-        &self.run_id
+        self.run_id.as_str()
     }
 
     /// The uptime of the server process when it reported these facts, in whole seconds.

@@ -10,26 +10,28 @@ mod wait;
 
 pub(crate) use crate::types::NodeSet;
 pub use eligibility::membership::ChangeProgress;
+pub use eligibility::other_clients::{ListInUse, OtherClients};
 pub(crate) use eligibility::{
     active_quorums::ActiveQuorums,
-    clock_history::{ClockHistory, ClockReading, DriftAllowance},
-    clock_jumps::{ClockJumps, GrantDelay},
-    clock_offsets::{ClockOffset, jump_against_peers},
-    intervals::{
-        ANNOUNCED_TTL_MAX, LONGEST_LEASE, membership_in_use_period, observation_interval,
-        observation_validity, quarantine_length,
-    },
-    membership::{
-        Membership, MembershipRefusal, MembershipUsage, VoterSet, find_excluding_superset,
-        membership_to_adopt,
-    },
-    node_record::{
-        AnnouncementTimes, Durability, KnownPeer, NodeRecord, Observation, RecordVersion, StateLoss,
-    },
-    quarantine::{
-        Eligibility, NodeView, Quarantine, RestartGuard, VotePurpose, is_announced_to_all,
-        longest_lease, missing_versions,
-    },
+    clock_history::ClockReading,
+    clock_jumps::ClockJumps,
+    clock_offsets::ClockOffset,
+    events::{Action, CloseReason, ConnectionId, Effects, Event},
+    intervals::{ANNOUNCED_TTL_MAX, LONGEST_LEASE, quarantine_length},
+    membership::{Membership, MembershipRefusal, MembershipUsage},
+    node_record::{AnnouncementTimes, Durability, KnownPeer, NodeRecord, RecordVersion, StateLoss},
+    probe::{ProbePlan, ProbeResult},
+    quarantine::RestartGuard,
+    server::{ProcessId, ServerIdentity, ServerReport, SlotState, StorageFacts},
+    snapshot::{EligibilitySettings, Snapshot, VoteRefusal},
+    state::{EligibilityState, WRITE_TRIES_MAX},
+};
+#[cfg(test)]
+pub(crate) use eligibility::{
+    fixtures,
+    intervals::observation_interval,
+    node_record::Observation,
+    quarantine::{NodeView, VotePurpose, is_announced_to_all},
 };
 pub(crate) use lease::{
     drift::Drift,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// Whether the restart guard or the clock guard is enabled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum GuardMode {
     On,
     Off,

@@ -62,6 +62,19 @@ impl<T> Watched<T> {
         is_changed
     }
 
+    /// Replaces the value, and returns the previous one. The caller must call
+    /// [`wake_all`](Self::wake_all) afterwards, which lets it release its own locks in between.
+    pub(crate) fn replace_silently(&self, value: T) -> T {
+        let mut locked = self.write_lock();
+        locked.version += 1;
+        std::mem::replace(&mut locked.value, value)
+    }
+
+    /// Wakes all waiting tasks.
+    pub(crate) fn wake_all(&self) {
+        self.changed.notify_waiters();
+    }
+
     /// Waits until `condition` holds for the value, which may be immediately. Cancel safe.
     pub(crate) async fn wait_for(&self, condition: impl Fn(&T) -> bool) {
         self.wait_for_versioned(|current| condition(&current.value))

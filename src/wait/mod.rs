@@ -12,7 +12,8 @@ use crate::error::LockError;
 use crate::group::{NodeGroup, STALL_AFTER_NODE_TIMEOUTS};
 use crate::node::{Link, Listener, leave_queue, notify_behind, notify_next, set_intent};
 use crate::protocol::{
-    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, WaitQueues, nodes_to_notify, rendezvous_hash,
+    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, Snapshot, WaitQueues, nodes_to_notify,
+    rendezvous_hash,
 };
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
@@ -144,7 +145,7 @@ impl Queues {
         let key = resource.key();
         self.nodes
             .tracker
-            .with_record_id(node, |id| rendezvous_hash(key, id))
+            .read(|snapshot| rendezvous_hash(key, snapshot.record_id(node)))
     }
 
     /// Wakes the next waiters once a lock's release commands have been queued. For the keys in
@@ -175,7 +176,7 @@ impl Queues {
     /// Returns the current queue node for `resource`, preferring nodes that can notify us. `None`
     /// if no node is usable.
     fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
-        let nodes = self.nodes.tracker.queue_node_candidates();
+        let nodes = self.nodes.tracker.read(Snapshot::queue_node_candidates);
         let reason = nodes.iter().filter(|id| self.is_responsive(*id));
         let links = reason.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
         // Skip links that cannot subscribe. A release on such a node would find no subscriber, and

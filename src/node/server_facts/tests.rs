@@ -1,8 +1,6 @@
 //! What is read from the answers of servers of all versions, and which of them may vote.
 
 use super::*;
-use crate::node::balancer_probe::LastServer;
-use crate::types::Moment;
 
 const INFO: &str = "\
 # Server
@@ -135,12 +133,8 @@ fn a_node_that_may_evict_or_is_copied_or_chosen_by_others_is_not_durable() {
     assert!(rewritten.was_rewritten);
 
     let evicts = facts("maxmemory:0", "maxmemory:1");
-    let refused = NodeFailure::MayEvict {
-        policy: "allkeys-lru".into(),
-    };
-    assert_eq!(evicts.check_eviction(Eviction::Refused), Err(refused));
-    assert_eq!(evicts.check_eviction(Eviction::Allowed), Ok(()));
-    assert_eq!(facts("", "").check_eviction(Eviction::Refused), Ok(()));
+    assert!(evicts.may_evict());
+    assert!(!facts("", "").may_evict());
 }
 
 #[test]
@@ -169,26 +163,5 @@ fn which_servers_tear_messages() {
     ] {
         let facts = facts("redis_version:7.0.15", server);
         assert_eq!(facts.may_corrupt_own_messages(), tears, "{server}");
-    }
-}
-
-/// All clients connect at once to a server that has restarted. Only another one makes each look for
-/// several.
-#[test]
-fn a_server_that_has_restarted_is_no_other_one() {
-    let lost = Moment::from_nanos(1);
-    let last = LastServer::new(&facts("", ""), lost);
-    for (run, uptime, after, expected) in [
-        ("cd", 0, 0, true),
-        // It has started just before its clock reached the next second.
-        ("cd", 1, 0, true),
-        ("cd", 9, 10, true),
-        ("cd", 100, 10, false),
-    ] {
-        let info = format!("run_id:{run}\nuptime_in_seconds:{uptime}");
-        let facts = facts("run_id:ab\nuptime_in_seconds:60", &info);
-        let may_have_restarted =
-            last.may_have_restarted_as(&facts, lost + Duration::from_secs(after));
-        assert_eq!(may_have_restarted, expected, "{run} {uptime} {after}");
     }
 }

@@ -73,7 +73,7 @@ impl ClockReading {
 }
 
 /// The allowed drift between two clocks. Any advance beyond it is a clock jump.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DriftAllowance {
     per_million: u64,
     slack: Duration,

@@ -22,34 +22,25 @@
 //! at 6 s counts from 9 s on, and a grant at 11 s counts immediately.
 
 use std::cmp::Reverse;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::clock_history::ClockReading;
 use super::intervals::{ALL_CLIENTS_OBSERVE_WITHIN, LONGEST_LEASE};
 use crate::protocol::Quorum;
-use crate::types::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::types::{Moment, NodeId};
 
 /// The log keeps one merged entry per node and period for old jumps. This is the period's length.
 /// Without merging the log could grow very large, because a clock may jump at every reading.
 const MERGE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
-/// The clock jumps that one client has noticed on all its nodes. The client's leases share this
-/// value.
-#[derive(Debug)]
+/// The clock jumps that one client has noticed on all its nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ClockJumps {
     quorum: Quorum,
     /// The largest jump that cannot be told apart from normal drift between two clock readings.
     undetectable_jump: Duration,
-    /// When the latest jump was noticed, in nanoseconds on our clock, or 0 if there was none.
-    /// Provides a lock-free fast path, because there is almost never a jump to account for.
-    latest_noticed: AtomicU64,
-    log: Mutex<JumpLog>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct JumpLog {
+    /// When the latest jump was noticed. There is almost never a jump to account for.
+    latest_noticed: Option<Moment>,
     /// How long the longest lease of any client may last.
     longest_lease: Duration,
     jumps: Vec<ClockJump>,
@@ -69,56 +60,6 @@ struct ClockJump {
     noticed: Moment,
 }
 
-impl JumpLog {
-    /// Compacts the log: drops jumps that are older than the longest possible lease, and merges old
-    /// jumps of one node that fall into the same period.
-    ///
-    /// A merged entry gets the time of its latest jump, which errs on the safe side. A lease that
-    /// was last renewed between the merged jumps is shortened by all of them.
-    fn compact(&mut self, now: Moment) {
-        let kept_since = now.saturating_sub(LONGEST_LEASE);
-        let apart_since = now.saturating_sub(self.longest_lease * 2);
-        let mut kept: Vec<ClockJump> = Vec::new();
-        for gain in self.jumps.drain(..) {
-            if gain.noticed < kept_since {
-                continue;
-            }
-            let period = gain.noticed.align_down(MERGE_PERIOD);
-            let earlier = kept.iter_mut().find(|earlier| {
-                earlier.node == gain.node && earlier.noticed.align_down(MERGE_PERIOD) == period
-            });
-            match earlier {
-                Some(earlier) if gain.noticed < apart_since => {
-                    earlier.size += gain.size;
-                    earlier.round_trip = earlier.round_trip.max(gain.round_trip);
-                    earlier.noticed = gain.noticed;
-                }
-                Some(_) | None => kept.push(gain),
-            }
-        }
-        self.jumps = kept;
-    }
-
-    /// Returns a lower bound for the sum of the node's jumps noticed since `at`.
-    fn min_jump_since(&self, node: NodeId, at: Moment) -> Duration {
-        self.jumps
-            .iter()
-            .filter(|gain| gain.node == node && at <= gain.noticed)
-            .map(|gain| gain.size)
-            .sum()
-    }
-
-    /// Returns an upper bound for the sum of the node's jumps noticed since `at`.
-    fn max_jump_since(&self, node: NodeId, at: Moment) -> Duration {
-        let jumps = self.jumps.iter();
-        let hidden = jumps
-            .filter(|gain| gain.node == node && at <= gain.noticed)
-            .map(|gain| gain.round_trip)
-            .max();
-        self.min_jump_since(node, at) + hidden.unwrap_or_default()
-    }
-}
-
 /// The delay that a clock jump imposes on a node's grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GrantDelay {
@@ -130,57 +71,59 @@ pub(crate) struct GrantDelay {
 }
 
 impl ClockJumps {
-    /// Creates an empty log. `lasts` is how long the longest lease of any client may last.
-    pub(crate) fn new(quorum: Quorum, hidden: Duration, lasts: Duration) -> Self {
-        let log = JumpLog {
-            longest_lease: lasts,
-            jumps: Vec::new(),
-            ahead_of_peers: Vec::new(),
-        };
+    /// Creates an empty log. `longest_lease` is how long the longest lease of any client may last.
+    pub(crate) fn new(
+        quorum: Quorum,
+        undetectable_jump: Duration,
+        longest_lease: Duration,
+    ) -> Self {
         Self {
             quorum,
-            undetectable_jump: hidden,
-            latest_noticed: AtomicU64::new(0),
-            log: Mutex::new(log),
+            undetectable_jump,
+            latest_noticed: None,
+            longest_lease,
+            jumps: Vec::new(),
+            ahead_of_peers: Vec::new(),
         }
     }
 
-    /// Records that `reading` showed a jump of `by`, which is zero for most readings. Returns
-    /// whether the clocks of all nodes must be read now, because our own clock may have stopped.
-    pub(crate) fn handle_reading(&self, node: NodeId, reading: ClockReading, by: Duration) -> bool {
-        if by.is_zero() {
-            return false;
-        }
+    /// Records that `reading` showed a jump of `size`. Returns whether the clocks of all nodes must
+    /// be read now, because our own clock may have stopped.
+    pub(crate) fn record_jump(
+        &mut self,
+        node: NodeId,
+        reading: ClockReading,
+        size: Duration,
+    ) -> bool {
         let noticed = reading.received;
-        let mut log = self.lock_log();
-        log.compact(noticed);
-        log.jumps.push(ClockJump {
+        self.compact(noticed);
+        self.jumps.push(ClockJump {
             node,
-            size: by,
+            size,
             round_trip: reading.round_trip(),
             noticed,
         });
-        self.latest_noticed
-            .fetch_max(noticed.as_nanos(), Ordering::AcqRel);
-        by > self.undetectable_jump
+        self.latest_noticed = self.latest_noticed.max(Some(noticed));
+        size > self.undetectable_jump
     }
 
-    /// Stores the jumps found at `now` from the clock offsets in the node records. Each entry of
-    /// `ahead` has a node, its clock's lead over the other nodes, and the time until which that
-    /// lead matters. `lasts` is how long the longest lease may last.
-    pub(crate) fn handle_recorded_offsets(
+    /// Returns the log with the jumps that the clock offsets in the node records reveal at `now`;
+    /// `None` if that changes nothing. Each entry of `ahead` has a node, its clock's lead over the
+    /// other nodes, and the time until which that lead matters.
+    pub(crate) fn with_recorded_offsets(
         &self,
-        lasts: Duration,
+        longest_lease: Duration,
         ahead: Vec<(NodeId, Duration, Moment)>,
         now: Moment,
-    ) {
-        let mut log = self.lock_log();
-        if !ahead.is_empty() {
-            self.latest_noticed
-                .fetch_max(now.as_nanos(), Ordering::AcqRel);
-        }
-        log.longest_lease = lasts;
-        log.ahead_of_peers = ahead;
+    ) -> Option<Self> {
+        let noticed = (!ahead.is_empty()).then_some(now);
+        let updated = Self {
+            latest_noticed: self.latest_noticed.max(noticed),
+            longest_lease,
+            ahead_of_peers: ahead,
+            ..self.clone()
+        };
+        (updated != *self).then_some(updated)
     }
 
     /// Returns an upper bound for how far the node's clock has jumped since `at`.
@@ -189,12 +132,11 @@ impl ClockJumps {
     /// that have not replied since. A jump noticed exactly at `at` is included, because a stopped
     /// clock shows the same time before and after the stop.
     pub(crate) fn max_jump_since(&self, node: NodeId, at: Moment) -> Duration {
-        if self.latest_noticed.load(Ordering::Acquire) < at.as_nanos() {
+        if self.latest_noticed < Some(at) {
             return Duration::ZERO;
         }
-        let log = self.lock_log();
-        let shared = self.common_jump(|node| log.max_jump_since(node, at));
-        log.max_jump_since(node, at).max(shared)
+        let shared = self.common_jump(|node| self.own_max_jump_since(node, at));
+        self.own_max_jump_since(node, at).max(shared)
     }
 
     /// Returns the largest duration `d` such that every quorum includes a node whose clock has
@@ -212,10 +154,9 @@ impl ClockJumps {
         if !self.has_recent_jump(now) {
             return None;
         }
-        let log = self.lock_log();
-        let jumps = log.jumps.iter().filter(|gain| gain.node == node);
-        let last = jumps.map(|gain| gain.noticed).max().unwrap_or_default();
-        let fresh = log.min_jump_since(node, now.saturating_sub(ALL_CLIENTS_OBSERVE_WITHIN));
+        let jumps = self.jumps.iter().filter(|jump| jump.node == node);
+        let last = jumps.map(|jump| jump.noticed).max().unwrap_or_default();
+        let fresh = self.min_jump_since(node, now.saturating_sub(ALL_CLIENTS_OBSERVE_WITHIN));
         let fresh_until = last + ALL_CLIENTS_OBSERVE_WITHIN;
         let fresh = GrantDelay {
             counts_from: fresh_until.min(now + fresh),
@@ -224,15 +165,15 @@ impl ClockJumps {
         // A jump of this node alone delays a grant by the full size of the jump. The delay is not
         // cut off at `ends_at`, which is only an estimate: a client may just have acquired a longer
         // lease than we know of.
-        let since = now.saturating_sub(log.longest_lease);
-        let alone = log
+        let since = now.saturating_sub(self.longest_lease);
+        let alone = self
             .min_jump_since(node, since)
-            .saturating_sub(self.common_jump(|node| log.min_jump_since(node, since)));
+            .saturating_sub(self.common_jump(|node| self.min_jump_since(node, since)));
         let alone = (alone > self.undetectable_jump).then(|| GrantDelay {
             counts_from: now + alone,
-            ends_at: last + log.longest_lease,
+            ends_at: last + self.longest_lease,
         });
-        let ahead = log
+        let ahead = self
             .ahead_of_peers
             .iter()
             .filter(|(ahead, ..)| *ahead == node);
@@ -253,59 +194,58 @@ impl ClockJumps {
     /// Whether any jump is so recent that a lease may still be valid although its key has expired
     /// on a node.
     pub(crate) fn has_recent_jump(&self, now: Moment) -> bool {
-        let latest = self.latest_noticed.load(Ordering::Acquire);
-        latest > 0 && now < Moment::from_nanos(latest) + self.lock_log().longest_lease
+        self.latest_noticed
+            .is_some_and(|latest| now < latest + self.longest_lease)
     }
 
-    fn lock_log(&self) -> MutexGuard<'_, JumpLog> {
-        self.log.lock()
+    /// Compacts the log: drops jumps that are older than the longest possible lease, and merges old
+    /// jumps of one node that fall into the same period.
+    ///
+    /// A merged entry gets the time of its latest jump, which errs on the safe side. A lease that
+    /// was last renewed between the merged jumps is shortened by all of them.
+    fn compact(&mut self, now: Moment) {
+        let kept_since = now.saturating_sub(LONGEST_LEASE);
+        let apart_since = now.saturating_sub(self.longest_lease * 2);
+        let mut kept: Vec<ClockJump> = Vec::new();
+        for jump in self.jumps.drain(..) {
+            if jump.noticed < kept_since {
+                continue;
+            }
+            let period = jump.noticed.align_down(MERGE_PERIOD);
+            let earlier = kept.iter_mut().find(|earlier| {
+                earlier.node == jump.node && earlier.noticed.align_down(MERGE_PERIOD) == period
+            });
+            match earlier {
+                Some(earlier) if jump.noticed < apart_since => {
+                    earlier.size += jump.size;
+                    earlier.round_trip = earlier.round_trip.max(jump.round_trip);
+                    earlier.noticed = jump.noticed;
+                }
+                Some(_) | None => kept.push(jump),
+            }
+        }
+        self.jumps = kept;
+    }
+
+    /// Returns a lower bound for the sum of the node's jumps noticed since `at`.
+    fn min_jump_since(&self, node: NodeId, at: Moment) -> Duration {
+        self.jumps
+            .iter()
+            .filter(|jump| jump.node == node && at <= jump.noticed)
+            .map(|jump| jump.size)
+            .sum()
+    }
+
+    /// Returns an upper bound for the sum of the node's own jumps noticed since `at`.
+    fn own_max_jump_since(&self, node: NodeId, at: Moment) -> Duration {
+        let jumps = self.jumps.iter();
+        let hidden = jumps
+            .filter(|jump| jump.node == node && at <= jump.noticed)
+            .map(|jump| jump.round_trip)
+            .max();
+        self.min_jump_since(node, at) + hidden.unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests;
-
-/// Test support. The model checks clone, compare and hash lease states. A lease state contains
-/// `ClockJumps`, which therefore needs these traits too.
-#[cfg(test)]
-mod state {
-    use std::hash::{Hash, Hasher};
-
-    use super::*;
-
-    impl ClockJumps {
-        /// Returns an empty log, for clocks that never jump.
-        pub(crate) fn none() -> std::sync::Arc<Self> {
-            let quorum = Quorum::new(
-                crate::protocol::NODES_MAX,
-                crate::protocol::QuorumSize::Majority,
-            );
-            std::sync::Arc::new(Self::new(quorum.unwrap(), Duration::ZERO, Duration::ZERO))
-        }
-    }
-
-    impl Clone for ClockJumps {
-        fn clone(&self) -> Self {
-            let latest = AtomicU64::new(self.latest_noticed.load(Ordering::Relaxed));
-            Self {
-                latest_noticed: latest,
-                log: Mutex::new(self.lock_log().clone()),
-                ..*self
-            }
-        }
-    }
-
-    impl PartialEq for ClockJumps {
-        fn eq(&self, other: &Self) -> bool {
-            std::ptr::eq(self, other) || *self.lock_log() == *other.lock_log()
-        }
-    }
-
-    impl Eq for ClockJumps {}
-
-    impl Hash for ClockJumps {
-        fn hash<H: Hasher>(&self, state: &mut H) {
-            self.lock_log().hash(state);
-        }
-    }
-}

@@ -82,3 +82,8 @@ pub(crate) fn membership_in_use_period(longest: Ttl) -> Duration {
 pub(super) fn announcement_lag(longest: Ttl) -> Duration {
     observation_interval(longest) * 5 / 2
 }
+
+/// Returns the time from `at` to `now`, which are both in microseconds on a node's clock.
+pub(super) fn micros_between(at: u64, now: u64) -> Duration {
+    Duration::from_micros(now.saturating_sub(at))
+}

@@ -189,7 +189,7 @@ pub(crate) struct Observation<'a> {
 }
 
 /// The facts about a server that show whether its acknowledged writes survive a crash.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Durability {
     /// Whether the server syncs an append-only file on every write, has no replicas, and is not
     /// managed by Sentinels.

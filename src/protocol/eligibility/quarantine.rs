@@ -42,6 +42,7 @@ pub(crate) struct RestartGuard {
 
 /// What a client knows about one of its nodes from the last observation.
 #[derive(Clone, Debug)]
+#[cfg_attr(test, derive(PartialEq, Hash))]
 pub(crate) struct NodeView {
     pub(crate) record: Arc<NodeRecord>,
     pub(crate) persistence: Persistence,
@@ -74,6 +75,7 @@ pub(crate) enum VotePurpose {
 
 /// A node's eligibility: when its votes count, or why they do not.
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(test, derive(PartialEq, Hash))]
 pub(crate) struct Eligibility {
     /// The interval in which the node's votes count. Empty if they do not count at all.
     pub(crate) counts_during: Range<Moment>,
@@ -85,7 +87,7 @@ pub(crate) struct Eligibility {
 }
 
 /// A period after a state loss in which a node's grants do not count. It ends at `until`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quarantine {
     /// The time of the state loss. The node may have lost any key that was set before it.
     pub(crate) state_lost_at: Moment,

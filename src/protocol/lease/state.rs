@@ -3,8 +3,8 @@
 //! restored, lost or over, and which nodes get a release.
 //!
 //! The inputs are node replies, the time and the holder's calls. The outputs are the next actions,
-//! which `src/lease/` performs. `VoteFilter` has already decided which replies count, and which
-//! nodes are in quarantine.
+//! which `src/lease/` performs. The eligibility snapshot has already decided which replies count,
+//! and which nodes are in quarantine.
 //!
 //! ```text
 //! Acquiring ──► Raising ──► Raised ──► Held ──► Lost ──► Over
@@ -202,6 +202,12 @@ impl LeaseState {
             held_since: now,
             hold_until: Moment::NEVER,
         }
+    }
+
+    /// Replaces the clock jumps by those of a newer snapshot. The caller does so before every other
+    /// call, and in particular after it has received a grant and before it passes that grant on.
+    pub(crate) fn handle_clock_jumps(&mut self, jumps: Arc<ClockJumps>) {
+        self.clock_jumps = jumps;
     }
 
     // Acquiring the lock

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::{
-    ClockHistory, ClockJumps, ClockReading, Drift, DriftAllowance, FenceProposal, LeaseState,
-    Quorum, RaiseOutcome, Vote,
+    ClockReading, Drift, EligibilitySettings, EligibilityState, FenceProposal, LeaseState, Quorum,
+    RaiseOutcome, Vote,
 };
 use crate::types::{Moment, NodeId, Ttl};
 
@@ -72,19 +72,22 @@ fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     } = order;
     let quorum = Quorum::majority(NODES);
     let ttl = Ttl::from_millis(TTL * 1000);
-    let jumps = Arc::new(ClockJumps::new(quorum, Duration::ZERO, ttl.as_duration()));
-    let mut clocks: [_; NODES] = std::array::from_fn(|_| ClockHistory::default());
-    let mut read = |node: usize, client_time: u64, node_time: u64| {
+    let settings = EligibilitySettings {
+        drift: MINIMAL_DRIFT,
+        ..EligibilitySettings::usual(quorum, ttl)
+    };
+    let mut machine = EligibilityState::new(settings, moment_at(0));
+    let mut read = |lease: &mut LeaseState, node: usize, client_time: u64, node_time: u64| {
         let reading = ClockReading::at(moment_at(client_time), (1000 + node_time) * 1_000_000);
-        let jump = clocks[node].handle_reading(reading, DriftAllowance::new(MINIMAL_DRIFT));
+        let _ = machine.handle_clock_reading(NodeId(node), reading);
         if rule != Rule::OwnLeaseNotShortened {
-            jumps.handle_reading(NodeId(node), reading, jump);
+            lease.handle_clock_jumps(Arc::clone(machine.snapshot().clock_jumps()));
         }
     };
-    let mut lease = LeaseState::exact(quorum, ttl, FenceProposal::Off, moment_at(0));
-    lease.set_clocks(MINIMAL_DRIFT, &jumps);
+    let mut lease =
+        LeaseState::exact(quorum, ttl, FenceProposal::Off, moment_at(0)).with_drift(MINIMAL_DRIFT);
     for node in 0..NODES {
-        read(node, 0, 0);
+        read(&mut lease, node, 0, 0);
         lease.handle_acquire_reply(
             NodeId(node),
             Vote::Granted,
@@ -100,7 +103,7 @@ fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
     for now in resumes_at..resumes_at + 2 * TTL {
         let client_time = now - lasts;
         if now == resumes_at {
-            nodes_in(answer).for_each(|node| read(node, client_time, now));
+            nodes_in(answer).for_each(|node| read(&mut lease, node, client_time, now));
         }
         if now == resumes_at + NODE_TIMEOUT {
             for node in nodes_in(renewed) {

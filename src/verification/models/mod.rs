@@ -1,8 +1,8 @@
 //! Models that are searched exhaustively for a counterexample.
 //!
-//! The models are in the library, not in `tests/`, because they use the shipped rules: `LeaseState`
-//! and `Round` decide in a model as they do in the library. Only nodes, network and time are
-//! modelled. Each model also contains rules that are known to be wrong, and the same search must
+//! The models run the shipped state machines: `EligibilityState` and `LeaseState` decide in a model
+//! as they do in the library. Only nodes, network and time are modelled.
+//! Each model also contains rules that are known to be wrong, and the same search must
 //! find a counterexample to each.
 //!
 //! `make model` searches the full bounds in a release build, and prints the numbers of states. In a
@@ -12,13 +12,17 @@
 mod clock_guard;
 mod fencing;
 mod frozen_client;
+mod liveness;
 mod membership;
 mod restart_guard;
+mod side_connection;
 
 use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model, Path};
+
+use crate::protocol::NodeRecord;
 
 /// How far the searches go. A release build uses the full bounds, and a debug build uses bounds
 /// that take only seconds.
@@ -84,6 +88,33 @@ where
     let states = checker.unique_state_count();
     let all = if is_exhausted { "all" } else { "the first" };
     println!("{name}: no counter-example in {all} {states} states");
+}
+
+/// Asserts that the model has no state from which [votes do not return](liveness).
+fn assert_votes_return<M>(name: &str, model: &M)
+where
+    M: Model + Clone + Debug + Send + Sync + 'static,
+    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq + Send + Sync,
+{
+    // The check of one state takes as long as hundreds of steps of the search.
+    let depth = match BOUNDS {
+        Bounds::Quick => 3,
+        Bounds::Full => usize::MAX,
+    };
+    let checker = model.clone().checker().threads(2).target_max_depth(depth);
+    let checker = checker.spawn_bfs().join();
+    let found = (checker.discovery(liveness::VOTES_RETURN)).map(Path::into_actions);
+    assert!(found.is_none(), "{name}: no votes after {found:?}");
+    let states = checker.unique_state_count();
+    println!("{name}: votes return from {states} states");
+}
+
+/// Resets the version numbers in a record. Only the detection of rollbacks needs them. A model
+/// without rollbacks resets them after each step, so that equivalent states compare equal.
+fn reset_versions(record: &mut NodeRecord) {
+    record.sequence = 0;
+    (record.peers.values_mut()).for_each(|peer| peer.version.sequence = 0);
 }
 
 /// Asserts that each property named in `rules` has a counterexample, and prints the shortest.

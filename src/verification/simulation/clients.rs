@@ -510,7 +510,7 @@ async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
             .is_some_and(|node| began < node.reading.received)
     };
     let is_hindered = || {
-        !nodes.tracker.node_views().iter().all(has_answered)
+        !nodes.tracker.snapshot().views().iter().all(has_answered)
             || redlock.nodes().iter().any(|node| node.failure().is_some())
             || !queues.can_all_nodes_notify()
     };
@@ -521,8 +521,8 @@ async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
         time.now() < limit + world.lease_lengths.longest_max_ttl()
             && nodes
                 .tracker
-                .clock_guard
-                .clock_jumps
+                .snapshot()
+                .clock_jumps()
                 .has_recent_jump(nodes.now())
     };
     while time.now() < limit && is_hindered() || may_heed_clocks() {

@@ -26,8 +26,9 @@ pub(super) async fn check_votes_continuously(
     let nodes = &redlock.coordinator.nodes;
     let mut observed_at = Vec::new();
     loop {
-        let version = nodes.tracker.version();
-        let views = nodes.tracker.node_views();
+        let changed = nodes.tracker.changed();
+        let snapshot = nodes.tracker.snapshot();
+        let views = snapshot.views();
         let latest = views.iter().map(|view| Some(view.as_ref()?.reading.sent));
         let before = std::mem::replace(&mut observed_at, latest.collect());
         if observed_at
@@ -44,9 +45,11 @@ pub(super) async fn check_votes_continuously(
         for (node, link) in nodes.node_ids().zip(&links) {
             let Ok(link) = link else { continue };
             let mut servers = world.network.servers().iter();
-            let wiped = servers.find_map(|server| server.time_since_wipe(link.run_id()));
+            let wiped = servers.find_map(|server| server.time_since_wipe(link.process().as_str()));
             if let Some(ago) = wiped.filter(|ago| *ago < QUARANTINE_MIN)
-                && nodes.filter.refusal_on_link(node, link, now, now).is_none()
+                && snapshot
+                    .grant_refusal_of_process(node, link.process(), now, now)
+                    .is_none()
             {
                 let owner = process.owner_label();
                 let name = nodes.node(node).name();
@@ -54,6 +57,6 @@ pub(super) async fn check_votes_continuously(
                 world.oracle.report_violation(&text);
             }
         }
-        nodes.tracker.wait_for_change_since(version).await;
+        changed.await;
     }
 }

@@ -511,8 +511,12 @@ impl TrackedLease {
         };
         let lease = self.lease.upgrade();
         lease.is_some_and(|lease| {
-            let clocks = &lease.coordinator.nodes.tracker.clock_guard;
-            !clocks.enough_clocks_read_since(at)
+            let nodes = &lease.coordinator.nodes;
+            let read = nodes.node_ids().filter(|node| {
+                let last = nodes.tracker.last_clock_reading(*node);
+                last.is_some_and(|last| at < last.sent)
+            });
+            nodes.settings.quorum.is_met_without(read.collect())
         })
     }
 
@@ -526,12 +530,10 @@ impl TrackedLease {
         else {
             return false;
         };
-        let round_trip = lease
-            .coordinator
-            .nodes
-            .tracker
-            .clock_guard
-            .longest_round_trip();
+        let nodes = &lease.coordinator.nodes;
+        let readings = (nodes.node_ids()).filter_map(|node| nodes.tracker.last_clock_reading(node));
+        let round_trips = readings.map(|reading| reading.round_trip());
+        let round_trip = round_trips.max().unwrap_or_default();
         lasted < round_trip * 2 && self.deadline <= ambient.now_ignoring_pause() + lasted
     }
 

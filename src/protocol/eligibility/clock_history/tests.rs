@@ -136,7 +136,7 @@ proptest! {
     ) {
         let node = NodeId(0);
         // The clocks of the other two run well.
-        let jumps = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
+        let mut jumps = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
         let drift = Drift::USUAL.for_ttl(Ttl::from_millis(ttl));
         let (mut history, mut now, mut ahead, mut granted) = (ClockHistory::default(), 1_000, 0, Vec::new());
         for (pause, step, every) in steps {
@@ -144,7 +144,10 @@ proptest! {
             // Most steps are none.
             ahead += if every == 0 { step * 100 } else { 0 };
             let reading = reading(now, ahead);
-            jumps.handle_reading(node, reading, history.handle_reading(reading, rule()));
+            let jump = history.handle_reading(reading, rule());
+            if !jump.is_zero() {
+                jumps.record_jump(node, reading, jump);
+            }
             for (sent, then) in &granted {
                 let is_gone = now + ahead >= sent + then + ttl;
                 let deadline = ms(sent + ttl).saturating_sub(drift);

@@ -12,14 +12,16 @@ impl LeaseState {
             ttl,
             min_validity: Duration::ZERO,
         };
-        Self::new(quorum, Drift::NONE, ClockJumps::none(), terms, fence, now)
+        Self::new(quorum, Drift::NONE, no_jumps(quorum), terms, fence, now)
     }
 
-    /// Goes by these from now on.
-    pub(crate) fn set_clocks(&mut self, drift: Drift, jumps: &Arc<ClockJumps>) {
-        self.drift = drift;
-        self.clock_jumps = Arc::clone(jumps);
+    pub(crate) fn with_drift(self, drift: Drift) -> Self {
+        Self { drift, ..self }
     }
+}
+
+fn no_jumps(quorum: Quorum) -> Arc<ClockJumps> {
+    Arc::new(ClockJumps::new(quorum, Duration::ZERO, Duration::ZERO))
 }
 
 const TOKEN: u64 = 100;
@@ -65,14 +67,7 @@ fn proposed(count: usize, fence: FenceProposal) -> LeaseState {
         min_validity: TTL.as_duration() / 2,
     };
     let quorum = Quorum::majority(count);
-    LeaseState::new(
-        quorum,
-        Drift::USUAL,
-        ClockJumps::none(),
-        terms,
-        fence,
-        at(0),
-    )
+    LeaseState::new(quorum, Drift::USUAL, no_jumps(quorum), terms, fence, at(0))
 }
 
 /// The same once all nodes are asked.
@@ -256,19 +251,16 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
 #[test]
 fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
-    let jumps = Arc::new(ClockJumps::new(
-        hold.quorum,
-        Duration::ZERO,
-        TTL.as_duration(),
-    ));
-    hold.set_clocks(Drift::NONE, &jumps);
+    let mut jumps = ClockJumps::new(hold.quorum, Duration::ZERO, TTL.as_duration());
+    hold.drift = Drift::NONE;
     hold.granted(0, RaiseOutcome::NoToken);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
     hold.start_holding(None, Some(Duration::from_millis(1198)), at(2));
     hold.handle_renewed(NodeId(0), at(700), Vote::Granted, at(701));
     assert_eq!(hold.deadline(at(701)), Some(at(1200)));
     let gain = Duration::from_millis(100);
-    jumps.handle_reading(NodeId(0), ClockReading::at(at(800), 0), gain);
+    jumps.record_jump(NodeId(0), ClockReading::at(at(800), 0), gain);
+    hold.handle_clock_jumps(Arc::new(jumps));
     assert_eq!(hold.deadline(at(800)), Some(at(1100)));
 }
 

@@ -1,8 +1,7 @@
 //! A model of the clock guard: clients and three nodes whose clocks run fast and jump, without
 //! restarts.
 //!
-//! The shipped `ClockHistory`, `ClockJumps`, `jump_against_peers`, `NodeRecord::after_observation`
-//! and `LeaseState` make the decisions. Time passes in steps of [`STEP`]. In each step, a node's
+//! The shipped `EligibilityState` and `LeaseState` make the decisions. Time passes in steps of [`STEP`]. In each step, a node's
 //! clock may or may not run ahead by the drift factor. Each clock jump of a scenario happens at
 //! most once, at any time, between any two observations or commands of any client.
 //!
@@ -17,12 +16,15 @@ use std::time::Duration;
 
 use stateright::{Model, Property};
 
+use super::liveness::{VOTES_RETURN, run_until_all_vote};
+use super::reset_versions;
+use super::side_connection::{SideConnection, SideStep};
+use crate::protocol::fixtures::{self, Server};
 use crate::protocol::{
-    ClockHistory, ClockJumps, ClockOffset, ClockReading, Decision, Drift, DriftAllowance,
-    FenceProposal, LeaseState, NodeRecord, NodeView, Observation, Quorum, RaiseOutcome, Vote,
-    jump_against_peers, membership_in_use_period,
+    ClockOffset, Decision, Drift, EligibilitySettings, FenceProposal, LeaseState, Quorum,
+    RaiseOutcome, Vote,
 };
-use crate::types::{Moment, NodeId, Ttl};
+use crate::types::{GuardMode, Moment, NodeId, Ttl};
 
 const NODES: usize = 3;
 /// The length of one step of time.
@@ -33,6 +35,10 @@ const DRIFT: Drift = Drift {
 };
 /// How much a fast clock gains in one time step.
 const DRIFT_PER_STEP: Duration = Duration::from_millis(10);
+
+/// The client that may have a second connection, and the node to which it leads.
+const SIDE_CLIENT: usize = 1;
+const SIDE_NODE: usize = 1;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
@@ -66,6 +72,10 @@ struct ClockGuardModel {
     /// Whether all node clocks run fast, by [`DRIFT_PER_STEP`].
     clocks_run_fast: bool,
     clients: Vec<ClientSpec>,
+    /// Whether [`SIDE_CLIENT`] has a second connection to [`SIDE_NODE`].
+    has_side_connection: bool,
+    /// Whether the search checks liveness, without attempts, instead of mutual exclusion.
+    checks_liveness: bool,
     /// The steps that are applied before the search begins.
     setup_steps: Vec<Step>,
 }
@@ -87,30 +97,22 @@ enum Arrival {
     Later,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
+#[derive(Clone, Debug, Hash, PartialEq)]
 struct State {
     now: u64,
-    nodes: [Node; NODES],
+    servers: [Server; NODES],
+    /// For each node, the owner of the key, and when it expires by the node's clock.
+    keys: [Option<(usize, Moment)>; NODES],
     clients: Vec<Client>,
+    side_connection: Option<SideConnection>,
     /// The clock jumps that have happened, as a bit set of indexes into `possible_jumps`.
     happened: u8,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
-struct Node {
-    /// How far the node's clock is ahead of true time.
-    ahead: Duration,
-    record: NodeRecord,
-    /// The owner of the key, and when it expires by the node's clock.
-    key: Option<(usize, Duration)>,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
+#[derive(Clone, Debug, Hash, PartialEq)]
 struct Client {
-    has_started: bool,
-    clocks: [ClockHistory; NODES],
-    jumps: Arc<ClockJumps>,
-    seen: [Option<(NodeRecord, ClockReading)>; NODES],
+    /// The client's state machine and connections; `None` until the client starts.
+    eligibility: Option<fixtures::Client>,
     phase: Phase,
     lease: LeaseState,
     votes: [Option<Vote>; NODES],
@@ -132,6 +134,7 @@ enum Step {
     StartClient(usize),
     StartAttempt(usize),
     Execute(usize, usize),
+    Side(SideStep),
 }
 
 /// The true time at step `now`. It starts at 1000 s instead of zero, so that it is larger than the
@@ -149,14 +152,6 @@ fn ttl_of_steps(steps: u32) -> Ttl {
 }
 
 impl State {
-    fn node_time(&self, node: usize) -> Duration {
-        true_time(self.now) + self.nodes[node].ahead
-    }
-
-    fn clock_reading(&self, node: usize) -> ClockReading {
-        ClockReading::at(moment_at(self.now), self.node_time(node).as_micros() as u64)
-    }
-
     fn holder_count(&self) -> usize {
         let clients = self.clients.iter();
         let holders = clients.filter(|client| client.phase == Phase::Holding);
@@ -166,71 +161,53 @@ impl State {
     }
 }
 
-impl ClockGuardModel {
-    /// The longest TTL of any client, as far as `client` knows.
-    fn longest_known_ttl(&self, client: usize) -> Ttl {
-        let longest = self.clients.iter().map(|plan| plan.ttl).max();
-        let own = self.clients[client].ttl;
-        let ignores_others = self.rule == Rule::OwnTtlOnly;
-        ttl_of_steps(longest.filter(|_| !ignores_others).unwrap_or(own))
-    }
-
-    fn longest_ttl_with_drift(&self, client: usize) -> Duration {
-        let longest = self.longest_known_ttl(client).as_duration();
-        longest.mul_f64(1.0 + DRIFT.factor)
-    }
-
-    fn handle_clock_reading(&self, client: &mut Client, node: usize, reading: ClockReading) {
-        let jump = client.clocks[node].handle_reading(reading, DriftAllowance::new(DRIFT));
-        if self.rule != Rule::NoGuard {
-            client.jumps.handle_reading(NodeId(node), reading, jump);
+impl Client {
+    /// Passes the latest clock jumps to the lease, as the library does on every access to it.
+    fn update_clock_jumps(&mut self) {
+        if let Some(eligibility) = &self.eligibility {
+            let jumps = eligibility.snapshot().clock_jumps();
+            self.lease.handle_clock_jumps(Arc::clone(jumps));
         }
+    }
+}
+
+impl ClockGuardModel {
+    fn settings_of(&self, client: usize) -> EligibilitySettings {
+        let max_ttl = ttl_of_steps(self.clients[client].ttl);
+        let mut settings = EligibilitySettings::usual(Quorum::majority(NODES), max_ttl);
+        settings.drift = DRIFT;
+        // The clock guard alone must ensure mutual exclusion.
+        settings.restart_guard.guarding = GuardMode::Off;
+        if self.rule == Rule::NoGuard {
+            settings.clock_guard = GuardMode::Off;
+        }
+        settings
     }
 
     /// Creates the lease state for a new attempt of `client`.
-    fn new_lease_state(&self, client: usize, jumps: &Arc<ClockJumps>, now: u64) -> LeaseState {
+    fn new_lease_state(&self, client: usize, now: u64) -> LeaseState {
         let ttl = ttl_of_steps(self.clients[client].ttl);
-        let mut lease = LeaseState::exact(
-            Quorum::majority(NODES),
-            ttl,
-            FenceProposal::Off,
-            moment_at(now),
-        );
-        lease.set_clocks(DRIFT, jumps);
-        lease
+        let quorum = Quorum::majority(NODES);
+        LeaseState::exact(quorum, ttl, FenceProposal::Off, moment_at(now)).with_drift(DRIFT)
     }
 
     fn state_before_setup(&self) -> State {
-        let client = |number: usize| {
-            let gains = ClockJumps::new(
-                Quorum::majority(NODES),
-                Duration::ZERO,
-                self.longest_ttl_with_drift(number),
-            );
-            let gains = Arc::new(gains);
-            Client {
-                has_started: false,
-                clocks: Default::default(),
-                lease: self.new_lease_state(number, &gains, 0),
-                jumps: gains,
-                seen: Default::default(),
-                phase: Phase::Idle,
-                votes: [None; NODES],
-            }
-        };
-        let node = |i: usize| Node {
-            ahead: Duration::ZERO,
-            record: NodeRecord::after_observation(None, &observation_at(i, 0, Vec::new())),
-            key: None,
+        let client = |number: usize| Client {
+            eligibility: None,
+            lease: self.new_lease_state(number, 0),
+            phase: Phase::Idle,
+            votes: [None; NODES],
         };
         let mut state = State {
             now: 0,
-            nodes: [0, 1, 2].map(node),
+            servers: [1, 2, 3].map(Server::declared_new),
+            keys: [None; NODES],
             clients: (0..self.clients.len()).map(client).collect(),
+            side_connection: self.has_side_connection.then(SideConnection::default),
             happened: 0,
         };
-        for (i, plan) in self.clients.iter().enumerate() {
-            if plan.arrives == Arrival::AtStart {
+        for (i, spec) in self.clients.iter().enumerate() {
+            if spec.arrives == Arrival::AtStart {
                 self.start_client(&mut state, i);
             }
         }
@@ -240,107 +217,74 @@ impl ClockGuardModel {
     /// Starts a client. It observes its nodes twice, because it can record the offsets between
     /// their clocks only after it has read all of them.
     fn start_client(&self, state: &mut State, client: usize) {
-        state.clients[client].has_started = true;
+        let started = fixtures::Client::new(self.settings_of(client), moment_at(state.now));
+        state.clients[client].eligibility = Some(started);
         self.observe_all(state, client);
         self.observe_all(state, client);
     }
 
-    fn observe_all(&self, state: &mut State, client: usize) {
+    fn observe_all(&self, state: &mut State, number: usize) {
         let ClientSpec {
-            arrives,
-            reaches: asks,
-            ..
-        } = self.clients[client];
-        for node in (0..NODES).filter(|node| arrives == Arrival::AtStart || asks[*node]) {
-            self.observe(state, client, node);
-        }
-    }
-
-    fn observe(&self, state: &mut State, number: usize, node: usize) {
-        let reading = state.clock_reading(node);
-        let client = &mut state.clients[number];
-        self.handle_clock_reading(client, node, reading);
-        let clocks = self.offsets_to_record(client, node, reading);
-        let old = &mut state.nodes[node].record;
-        let record = NodeRecord::after_observation(
-            Some(&*old),
-            &observation_at(node, reading.clock, clocks),
-        );
-        // Store the node record only if its clock offsets changed. Otherwise, states that differ
-        // only in irrelevant fields of the record would be searched separately.
-        if record.clock_offsets != old.clock_offsets {
-            old.clone_from(&record);
-        }
-        client.seen[node] = Some((record, reading));
-        if matches!(self.rule, Rule::RecordedOffsetsIgnored | Rule::NoGuard) {
+            arrives, reaches, ..
+        } = self.clients[number];
+        let Some(client) = &mut state.clients[number].eligibility else {
             return;
-        }
-        let known = client.seen.clone();
-        let known =
-            known.map(|seen| seen.map(|(record, reading)| NodeView::new(record, reading, "")));
-        let horizon = membership_in_use_period(self.longest_known_ttl(number));
+        };
         let now = moment_at(state.now);
-        let ahead = (0..NODES).filter_map(|node| {
-            let rule = DriftAllowance::new(DRIFT);
-            let (by, left) =
-                jump_against_peers(node, &known, Quorum::majority(NODES), rule, horizon)?;
-            Some((NodeId(node), by, now + left))
-        });
-        let ahead = ahead.collect();
-        client
-            .jumps
-            .handle_recorded_offsets(self.longest_ttl_with_drift(number), ahead, now);
+        for node in (0..NODES).filter(|node| arrives == Arrival::AtStart || reaches[*node]) {
+            self.falsify_record(&mut state.servers, number, node, now);
+            let _ = client.observe(node, &mut state.servers[node], now);
+        }
     }
 
-    /// The offsets between the clock of `node` and the other nodes' clocks, for the node's record.
-    /// Nodes whose grants are delayed after a clock jump are left out.
-    fn offsets_to_record(
-        &self,
-        client: &Client,
-        node: usize,
-        reading: ClockReading,
-    ) -> Vec<(String, ClockOffset)> {
-        let is_settled = |node: &usize| {
-            let delay = client.jumps.grant_delay(NodeId(*node), reading.received);
-            delay.is_none() || self.rule == Rule::OffsetsWrittenAfterJump
-        };
-        let others = (0..NODES).filter(|other| is_settled(&node) && *other != node);
-        let distance = |i: usize| {
-            let other = client.clocks[i].last_reading()?;
-            Some((i.to_string(), ClockOffset::between(reading, other)))
-        };
-        others.filter(is_settled).filter_map(distance).collect()
+    /// Removes from a record the evidence that the scenario's rule ignores or overwrites.
+    fn falsify_record(&self, servers: &mut [Server], number: usize, node: usize, now: Moment) {
+        if self.rule == Rule::RecordedOffsetsIgnored {
+            servers[node].edit_record(|record| record.clock_offsets.clear());
+        } else if self.rule == Rule::OwnTtlOnly {
+            let own = ttl_of_steps(self.clients[number].ttl).as_millis();
+            servers[node].edit_record(|record| record.announced_ttls.retain(|ttl, _| *ttl == own));
+        } else if self.rule == Rule::OffsetsWrittenAfterJump
+            && self.clients[number].arrives == Arrival::AtStart
+        {
+            let own = servers[node].read_clock(now);
+            let peers = (0..NODES).filter(|peer| *peer != node);
+            let offsets = peers.filter_map(|peer| {
+                let offset = ClockOffset::between(own, servers[peer].read_clock(now));
+                Some((servers[peer].record.as_ref()?.id.clone(), offset))
+            });
+            let offsets = offsets.collect();
+            servers[node].edit_record(|record| record.clock_offsets = offsets);
+        }
     }
 
     /// Executes the acquire command on a node. The client handles the reply immediately, because a
     /// reply that is read later carries no more information.
     fn execute_acquire(&self, state: &mut State, number: usize, node: usize) -> Option<()> {
-        let client = &state.clients[number];
+        let client = &mut state.clients[number];
         let is_asked = client.phase == Phase::Acquiring && client.votes[node].is_none();
         (is_asked && self.clients[number].reaches[node]).then_some(())?;
-        let wall = state.node_time(node);
-        let reading = state.clock_reading(node);
-        let key = &mut state.nodes[node].key;
-        let vote = if key.is_none_or(|(_, expires)| expires <= wall) {
-            let ttl = ttl_of_steps(self.clients[number].ttl);
-            *key = Some((number, wall + ttl.as_duration()));
+        let now = moment_at(state.now);
+        let node_time = now + state.servers[node].clock_lead;
+        let key = &mut state.keys[node];
+        let vote = if key.is_none_or(|(_, expires)| expires <= node_time) {
+            *key = Some((number, node_time + STEP * self.clients[number].ttl));
             Vote::Granted
         } else {
             Vote::Denied
         };
-        let client = &mut state.clients[number];
         if self.rule != Rule::ClockNotReadOnGrant {
-            self.handle_clock_reading(client, node, reading);
+            let machine = &mut client.eligibility.as_mut()?.machine;
+            let reading = state.servers[node].read_clock(now);
+            let _ = machine.handle_clock_reading(NodeId(node), reading);
         }
-        let waits = if self.rule == Rule::GrantNotDelayed {
-            100
+        client.update_clock_jumps();
+        let counted_at = if self.rule == Rule::GrantNotDelayed {
+            now + STEP * 100
         } else {
-            0
+            now
         };
-        let now = moment_at(state.now + waits);
-        client
-            .lease
-            .handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, now);
+        (client.lease).handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, counted_at);
         client.votes[node] = Some(vote);
         match client.lease.vote_tally().decision() {
             // If a grant is delayed after a clock jump, the won lease becomes valid only later.
@@ -353,20 +297,14 @@ impl ClockGuardModel {
 
     fn apply_step(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
-        for client in &mut next.clients {
-            // Deep-copy the jumps, so that the new state shares nothing with the previous one.
-            client.jumps = Arc::new(ClockJumps::clone(&client.jumps));
-            client.lease.set_clocks(DRIFT, &client.jumps);
-        }
         match step {
             Step::TimePasses => {
                 next.now = (state.now < self.steps).then_some(state.now + 1)?;
                 if self.clocks_run_fast {
-                    next.nodes
-                        .iter_mut()
-                        .for_each(|node| node.ahead += DRIFT_PER_STEP);
+                    (next.servers.iter_mut())
+                        .for_each(|server| server.clock_lead += DRIFT_PER_STEP);
                 }
-                for client in (1..self.clients.len()).filter(|i| state.clients[*i].has_started) {
+                for client in 1..self.clients.len() {
                     self.observe_all(&mut next, client);
                 }
             }
@@ -374,35 +312,45 @@ impl ClockGuardModel {
                 let (node, by) = self.possible_jumps[number];
                 let mark = 1 << number;
                 next.happened = (state.happened & mark == 0).then_some(state.happened | mark)?;
-                next.nodes[node].ahead += by;
+                next.servers[node].clock_lead += by;
             }
             Step::StartClient(client) => {
-                (!state.clients[client].has_started).then_some(())?;
+                state.clients[client].eligibility.is_none().then_some(())?;
                 self.start_client(&mut next, client);
             }
             Step::StartAttempt(number) => {
                 let client = &mut next.clients[number];
-                (client.has_started && client.phase == Phase::Idle).then_some(())?;
+                (client.eligibility.is_some() && client.phase == Phase::Idle).then_some(())?;
                 client.phase = Phase::Acquiring;
-                client.lease = self.new_lease_state(number, &client.jumps, state.now);
+                client.lease = self.new_lease_state(number, state.now);
             }
             Step::Execute(client, node) => self.execute_acquire(&mut next, client, node)?,
+            Step::Side(step) => next.side_connection.as_mut()?.apply(
+                step,
+                next.clients[SIDE_CLIENT].eligibility.as_mut()?,
+                SIDE_NODE,
+                &mut next.servers[SIDE_NODE],
+                moment_at(state.now),
+            )?,
+        }
+        for server in &mut next.servers {
+            server.edit_record(reset_versions);
+        }
+        for client in &mut next.clients {
+            if let Some(eligibility) = &mut client.eligibility {
+                (eligibility.machine).edit_views(|view| reset_versions(view.record_mut()));
+            }
+            client.update_clock_jumps();
         }
         Some(next)
     }
-}
 
-fn observation_at(
-    node: usize,
-    now: u64,
-    clocks: Vec<(String, ClockOffset)>,
-) -> Observation<'static> {
-    Observation {
-        is_declared_new: true,
-        new_id: node.to_string(),
-        max_ttl: ttl_of_steps(1),
-        clock_offsets: clocks,
-        ..Observation::of_durable(now)
+    /// Whether the grants of all nodes count without a delay again if no further clock jumps.
+    fn votes_return(&self, state: &State) -> bool {
+        let started = state.clients.iter().filter_map(|c| c.eligibility.clone());
+        let mut clients: Vec<_> = started.map(|client| (client, 0..NODES)).collect();
+        let mut servers = state.servers.clone();
+        run_until_all_vote(&mut clients, &mut servers, moment_at(state.now)).is_some()
     }
 }
 
@@ -423,8 +371,13 @@ impl Model for ClockGuardModel {
     fn actions(&self, _: &State, actions: &mut Vec<Step>) {
         actions.push(Step::TimePasses);
         actions.extend((0..self.possible_jumps.len()).map(Step::ClockJump));
+        actions.extend(SideStep::ALL.map(Step::Side));
         for client in 0..self.clients.len() {
-            actions.extend([Step::StartClient(client), Step::StartAttempt(client)]);
+            actions.push(Step::StartClient(client));
+            if self.checks_liveness {
+                continue;
+            }
+            actions.push(Step::StartAttempt(client));
             actions.extend((0..NODES).map(|node| Step::Execute(client, node)));
         }
     }
@@ -434,6 +387,9 @@ impl Model for ClockGuardModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        if self.checks_liveness {
+            return vec![Property::always(VOTES_RETURN, Self::votes_return)];
+        }
         vec![
             Property::always(ONE_HOLDER, |_, state: &State| state.holder_count() <= 1),
             Property::sometimes("the last client gets the lock", |_, state: &State| {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::super::{
-    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, cases_for_this_build,
+    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, assert_votes_return,
+    cases_for_this_build,
 };
 use super::{Arrival, ClientSpec, ClockGuardModel, ONE_HOLDER, Rule, Step};
 
@@ -26,6 +27,8 @@ fn base_scenario(rule: Rule, by: u64, ttls: &[u32], arrives: Arrival) -> ClockGu
         possible_jumps: vec![(1, Duration::from_secs(by))],
         clocks_run_fast: false,
         clients,
+        has_side_connection: false,
+        checks_liveness: false,
         setup_steps: vec![
             Step::StartAttempt(0),
             Step::Execute(0, 0),
@@ -80,29 +83,51 @@ fn two_late_clients(rule: Rule) -> ClockGuardModel {
     }
 }
 
+/// The second client has two connections to the node whose clock jumps.
+fn two_connections(rule: Rule) -> ClockGuardModel {
+    ClockGuardModel {
+        steps: 3,
+        has_side_connection: true,
+        ..base_scenario(rule, 9, &[2, 2], Arrival::AtStart)
+    }
+}
+
 type Scenario = (&'static str, fn(Rule) -> ClockGuardModel);
+
+const SCENARIOS: [Scenario; 7] = [
+    ("clocks, one steps while all race", jump_with_fast_clocks),
+    ("clocks, one steps before a client comes", one_late_client),
+    (
+        "clocks, one steps as another client looks",
+        late_client_after_observed_jump,
+    ),
+    ("clocks, two connections", two_connections),
+    ("clocks, two step in turn", two_clocks_jump),
+    (
+        "clocks, a longer lease of another client",
+        holder_with_longer_ttl,
+    ),
+    (
+        "clocks, two clients come one after the other",
+        two_late_clients,
+    ),
+];
 
 #[test]
 fn no_two_leases_overlap_whatever_the_clocks_of_a_minority_do() {
-    let scenarios: [Scenario; 6] = [
-        ("clocks, one steps while all race", jump_with_fast_clocks),
-        ("clocks, one steps before a client comes", one_late_client),
-        (
-            "clocks, one steps as another client looks",
-            late_client_after_observed_jump,
-        ),
-        ("clocks, two step in turn", two_clocks_jump),
-        (
-            "clocks, a longer lease of another client",
-            holder_with_longer_ttl,
-        ),
-        (
-            "clocks, two clients come one after the other",
-            two_late_clients,
-        ),
-    ];
-    for (name, model) in cases_for_this_build(3, &scenarios) {
+    for (name, model) in cases_for_this_build(3, &SCENARIOS) {
         assert_no_counterexample(name, &model(Rule::Shipped), &[ONE_HOLDER], NO_STATE_LIMIT);
+    }
+}
+
+#[test]
+fn votes_return_whatever_the_clocks_of_a_minority_do() {
+    for (name, model) in cases_for_this_build(1, &SCENARIOS) {
+        let model = ClockGuardModel {
+            checks_liveness: true,
+            ..model(Rule::Shipped)
+        };
+        assert_votes_return(name, &model);
     }
 }
 

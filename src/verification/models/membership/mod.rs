@@ -1,42 +1,48 @@
 //! A model of a membership change, with exact clocks. Clients use the old node list (0, 1, 2), both
 //! lists, or the new list (2, 3, 4).
 //!
-//! Nodes store real records, which only the shipped `NodeRecord::after_observation` changes. The
-//! shipped `Quorum` and `NodeView::membership_refusal` decide attempts. A client observes some
-//! nodes and later makes an attempt on some nodes; anything may happen in between, including the
-//! passing of time. Each client does so a limited number of times.
+//! Each client runs the shipped `EligibilityState`, which writes the nodes' records. A client
+//! observes some nodes and later makes an attempt on some nodes; anything may happen in between,
+//! including the passing of time. Each client does so a limited number of times.
 //!
-//! Two mechanisms are left out, so that the membership rules alone must ensure mutual exclusion.
-//! The first is the quarantine, which denies the vote to a node that lacks the locks of the list in
-//! use. The second is that clients tell each node which other nodes they use with it.
+//! A vote counts in this model even during a quarantine, which denies the vote to a node that lacks
+//! the locks of the list in use. So the membership rules alone must ensure mutual exclusion.
 //!
 //! Assumption: a client that uses both lists has observed a quorum of each list. Only then does the
 //! first client start that uses only the new list. The search begins after that point.
 
 mod tests;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use stateright::{Model, Property};
 
+use super::liveness::{VOTES_RETURN, run_until_all_vote};
+use super::reset_versions;
+use super::side_connection::{SideConnection, SideStep};
+use crate::protocol::fixtures::{self, Server};
 use crate::protocol::{
-    ChangeProgress, ClockReading, Membership, MembershipRefusal, NodeRecord, NodeSet, NodeView,
-    Observation, Quorum, QuorumSize,
+    ChangeProgress, EligibilitySettings, MembershipRefusal, NodeRecord, NodeSet, Quorum,
+    QuorumSize, is_announced_to_all,
 };
-use crate::types::{Moment, NodeId};
+use crate::types::{GuardMode, Moment, NodeId, Ttl};
 
 const NODES: usize = 5;
 /// The indexes of the three clients, named after the node lists that they use.
 const OLD: usize = 0;
 const BOTH: usize = 1;
 const NEW: usize = 2;
-const MEMBERSHIPS: [&str; 3] = ["2 of a b c", "2 of a b c > 2 of c d e", "2 of c d e"];
+/// The servers that each client uses.
+const SERVERS_OF: [Range<usize>; 3] = [0..3, 0..5, 2..5];
+/// The server that is on both lists. The client with both lists may have two connections to it.
+const SHARED: usize = 2;
 
 const STEP: Duration = Duration::from_secs(10);
 /// The time step at which the search begins. The client with the old node list last observed the
 /// nodes at step 0. Any lease that it could have acquired with that observation has just expired.
 const SEARCH_START: u8 = 3;
-/// The TTL of all leases, in steps: 20 s, the default of [`Observation`].
+/// The TTL of all leases, in steps.
 const TTL: u8 = 2;
 /// How long a node's grants count after the client has observed the node, in steps. The library
 /// uses a shorter time.
@@ -71,31 +77,42 @@ struct MembershipModel {
     old_client_returns: bool,
     /// The sets of nodes that the client with both node lists (old and new) may reach, as bit sets.
     both_reaches: Vec<u8>,
+    /// Whether the client with both lists has a second connection to the [`SHARED`] node.
+    has_side_connection: bool,
+    /// The node that may restart without its data, once.
+    may_be_wiped: Option<usize>,
+    /// If set, the search checks liveness, without attempts, instead of mutual exclusion.
+    liveness: Option<Recovery>,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
+/// What the operator does to complete the change once faults have ended.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Recovery {
+    /// Stops the clients of the old list, waits for the change, and starts clients of the new list.
+    FollowProcedure,
+    /// Runs `redlock nodes forget` first.
+    ForgetFirst,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq)]
 struct State {
     now: u8,
-    nodes: [Node; NODES],
+    servers: [Server; NODES],
+    /// For each node, the holder of the key, and when the key expires.
+    keys: [Option<(usize, u8)>; NODES],
     clients: [Client; 3],
+    side_connection: Option<SideConnection>,
+    was_wiped: bool,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
-struct Node {
-    record: NodeRecord,
-    /// The holder of the key, and when the key expires.
-    key: Option<(usize, u8)>,
-}
-
-#[derive(Clone, Debug, Default, Hash, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Hash, PartialEq)]
 struct Client {
+    /// The client's state machine and connections; `None` until its first observation.
+    eligibility: Option<fixtures::Client>,
     /// Whether the client has already observed as often as it may. The client with both node lists
     /// (old and new) may observe once per time step, and the other clients once per search.
     has_observed: bool,
     has_attempted: bool,
-    /// The client's latest observation of each node. It holds the time of the observation, the
-    /// reason why the node has no vote (if any), and the progress of the membership change.
-    seen: [Option<(u8, Option<MembershipRefusal>, ChangeProgress)>; NODES],
     /// The time step at which the client's lease expires, or 0 if it has no lease.
     holds_until: u8,
 }
@@ -107,6 +124,8 @@ enum Step {
     TimePasses,
     Observe(usize, u8),
     Attempt(usize, u8),
+    Side(SideStep),
+    Wipe,
 }
 
 impl MembershipModel {
@@ -115,8 +134,8 @@ impl MembershipModel {
         match step {
             Step::TimePasses => {
                 next.now = (state.now < self.steps).then_some(state.now + 1)?;
-                for node in &mut next.nodes {
-                    node.key = node.key.filter(|(_, expires)| *expires > next.now);
+                for key in &mut next.keys {
+                    *key = key.filter(|(_, expires)| *expires > next.now);
                 }
                 next.clients[BOTH].has_observed = false;
                 // Reset expired leases, so that equivalent states compare equal.
@@ -126,6 +145,25 @@ impl MembershipModel {
             }
             Step::Observe(client, reached) => self.observe(&mut next, client, reached)?,
             Step::Attempt(client, reached) => self.attempt(&mut next, client, reached)?,
+            Step::Side(step) => next.side_connection.as_mut()?.apply(
+                step,
+                next.clients[BOTH].eligibility.as_mut()?,
+                SHARED,
+                &mut next.servers[SHARED],
+                moment_at(state.now),
+            )?,
+            Step::Wipe => {
+                let server = &mut next.servers[self.may_be_wiped.filter(|_| !state.was_wiped)?];
+                server.restart(moment_at(state.now));
+                server.flush();
+                next.was_wiped = true;
+            }
+        }
+        for server in &mut next.servers {
+            server.edit_record(reset_versions);
+        }
+        for client in next.clients.iter_mut().flat_map(|c| &mut c.eligibility) {
+            (client.machine).edit_views(|view| reset_versions(view.record_mut()));
         }
         Some(next)
     }
@@ -136,47 +174,69 @@ impl MembershipModel {
         {
             return None;
         }
+        let now = moment_at(state.now);
         let client = &mut state.clients[client_index];
         client.has_observed = true;
-        let both = Membership::from(MEMBERSHIPS[BOTH]);
-        for node in nodes_in(reached) {
-            let is_closed = |i: &usize| {
-                let seen = client.seen[*i];
-                seen.is_some_and(|(.., progress)| progress >= ChangeProgress::Closed)
-            };
-            let closed: NodeSet = (0..NODES).filter(is_closed).map(NodeId).collect();
-            let is_present_closed = if self.rule == Rule::OneNodeCloses {
-                !closed.is_empty()
-            } else {
-                quorum_of_client(BOTH).current_list().is_met_by(closed)
-            };
-            let record = &mut state.nodes[node].record;
-            if self.rule == Rule::ClosedTooEarly && client_index == BOTH {
-                let others = record
-                    .memberships
-                    .iter_mut()
-                    .filter(|(list, _)| **list != both);
-                others.for_each(|(_, used)| used.last_announced = 0);
+        let client = (client.eligibility).get_or_insert_with(|| start_client(client_index, now));
+        // The second pass announces the membership that the first has completed.
+        for server in nodes_in(reached).chain(nodes_in(reached)) {
+            if client_index == BOTH {
+                self.falsify_record(&mut state.servers[server]);
             }
-            let observation =
-                observation_at(MEMBERSHIPS[client_index], state.now, is_present_closed);
-            *record = NodeRecord::after_observation(Some(&*record), &observation);
-            // Only the restart guard needs the sequence number. Resetting it keeps the state space
-            // small.
-            record.sequence = 0;
-            let at = Moment::from_nanos(0) + STEP * u32::from(state.now);
-            let reading = ClockReading::at(at, observation.now);
-            let view = NodeView::new(record.clone(), reading, MEMBERSHIPS[client_index]);
-            let progress = record.memberships.get(&both).map(|used| used.progress);
-            let is_enforced = |refusal: &MembershipRefusal| match refusal {
-                MembershipRefusal::ChangeNotDone => self.rule != Rule::NextNotAwaited,
-                MembershipRefusal::Retired => self.rule != Rule::PresentNotClosed,
-                MembershipRefusal::Conflict | MembershipRefusal::SubsetOfOlder => true,
-            };
-            let refusal = view.membership_refusal().filter(is_enforced);
-            client.seen[node] = Some((state.now, refusal, progress.unwrap_or_default()));
+            let node = server - SERVERS_OF[client_index].start;
+            let _ = client.observe(node, &mut state.servers[server], now);
         }
         Some(())
+    }
+
+    /// Changes a record as a client that follows the scenario's wrong rule would.
+    fn falsify_record(&self, server: &mut Server) {
+        server.edit_record(|record| {
+            for (membership, used) in &mut record.memberships {
+                if self.rule == Rule::ClosedTooEarly && membership.next.is_none() {
+                    used.last_announced = 0;
+                }
+                if self.rule == Rule::OneNodeCloses && used.progress == ChangeProgress::Closed {
+                    used.progress = ChangeProgress::Done;
+                }
+            }
+        });
+    }
+
+    /// Whether the vote of `node` counts, or would count without quarantines.
+    fn vote_counts(&self, client: &fixtures::Client, node: usize, now: Moment) -> bool {
+        let views = client.snapshot().views();
+        let is_enforced = |refusal: &MembershipRefusal| match refusal {
+            MembershipRefusal::ChangeNotDone => self.rule != Rule::NextNotAwaited,
+            MembershipRefusal::Retired => self.rule != Rule::PresentNotClosed,
+            MembershipRefusal::Conflict | MembershipRefusal::SubsetOfOlder => true,
+        };
+        let is_admitted = views[node].as_ref().is_some_and(|view| {
+            now <= view.reading.sent + STEP * u32::from(OBSERVATION_VALIDITY)
+                && view.membership_refusal().filter(is_enforced).is_none()
+                && is_announced_to_all(node, views)
+        });
+        is_admitted || client.grant_counts(node, now)
+    }
+
+    /// Whether the change can be completed if no further fault happens: first the client with both
+    /// lists has the votes of all its nodes, and then also the client with only the new list.
+    fn votes_return(&self, state: &State) -> bool {
+        let now = moment_at(state.now);
+        let mut servers = state.servers.clone();
+        if self.liveness == Some(Recovery::ForgetFirst) {
+            for server in &mut servers {
+                server.edit_record(|record| *record = NodeRecord::without_announcements(record));
+            }
+        }
+        let mut clients = [BOTH, NEW].map(|index| {
+            let client = state.clients[index].eligibility.clone();
+            let client = client.unwrap_or_else(|| start_client(index, now));
+            (client, SERVERS_OF[index].clone())
+        });
+        run_until_all_vote(&mut clients[..1], &mut servers, now)
+            .and_then(|now| run_until_all_vote(&mut clients, &mut servers, now))
+            .is_some()
     }
 
     fn attempt(&self, state: &mut State, client_index: usize, reached: u8) -> Option<()> {
@@ -184,12 +244,10 @@ impl MembershipModel {
         if client.has_attempted {
             return None;
         }
-        let counts = |node: &usize| {
-            client.seen[*node].is_some_and(|(at, refusal, _)| {
-                now - at <= OBSERVATION_VALIDITY && refusal.is_none()
-            })
-        };
-        let granted = |node: &usize| state.nodes[*node].key.is_none();
+        let eligibility = client.eligibility.as_ref()?;
+        let first = SERVERS_OF[client_index].start;
+        let counts = |server: &usize| self.vote_counts(eligibility, server - first, moment_at(now));
+        let granted = |server: &usize| state.keys[*server].is_none();
         let granted: Vec<_> = nodes_in(reached).filter(counts).filter(granted).collect();
         let won: NodeSet = granted.iter().copied().map(NodeId).collect();
         let is_won = if self.rule == Rule::OneListAtATime && client_index == BOTH {
@@ -203,19 +261,25 @@ impl MembershipModel {
         client.has_attempted = true;
         client.holds_until = now + TTL;
         for node in granted {
-            state.nodes[node].key = Some((client_index, now + TTL));
+            state.keys[node] = Some((client_index, now + TTL));
         }
         Some(())
     }
 }
 
-fn observation_at(list: &str, now: u8, is_present_closed: bool) -> Observation<'static> {
-    Observation {
-        is_declared_new: true,
-        membership: list.into(),
-        is_present_closed,
-        ..Observation::of_durable(1 + u64::from(now) * 10_000_000)
-    }
+fn moment_at(step: u8) -> Moment {
+    Moment::default() + STEP * (10 + u32::from(step))
+}
+
+fn start_client(client: usize, now: Moment) -> fixtures::Client {
+    // A client numbers its own nodes from 0.
+    let quorum = quorum_of_client(if client == NEW { OLD } else { client });
+    let max_ttl = Ttl::from_duration(STEP * u32::from(TTL));
+    let settings = EligibilitySettings {
+        clock_guard: GuardMode::Off,
+        ..EligibilitySettings::usual(quorum, max_ttl)
+    };
+    fixtures::Client::new(settings, now)
 }
 
 fn quorum_of_client(client: usize) -> Quorum {
@@ -237,13 +301,13 @@ impl Model for MembershipModel {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let mut record = NodeRecord::after_observation(None, &observation_at("", 0, false));
-        record.sequence = 0;
-        let node = Node { record, key: None };
         let state = State {
             now: 0,
-            nodes: std::array::from_fn(|_| node.clone()),
+            servers: [0xa, 0xb, 0xc, 0xd, 0xe].map(Server::declared_new),
+            keys: [None; NODES],
             clients: Default::default(),
+            side_connection: self.has_side_connection.then(SideConnection::default),
+            was_wiped: false,
         };
         let free = Self {
             old_client_returns: true,
@@ -264,7 +328,8 @@ impl Model for MembershipModel {
     }
 
     fn actions(&self, _: &State, actions: &mut Vec<Step>) {
-        actions.push(Step::TimePasses);
+        actions.extend([Step::TimePasses, Step::Wipe]);
+        actions.extend(SideStep::ALL.map(Step::Side));
         for client in [OLD, BOTH, NEW] {
             let reached = match client {
                 OLD => vec![0b00011, 0b00101, 0b00110, 0b00111],
@@ -272,10 +337,10 @@ impl Model for MembershipModel {
                 _ => vec![0b11000, 0b10100, 0b01100, 0b11100],
             };
             for reached in reached {
-                actions.extend([
-                    Step::Observe(client, reached),
-                    Step::Attempt(client, reached),
-                ]);
+                actions.push(Step::Observe(client, reached));
+                if self.liveness.is_none() {
+                    actions.push(Step::Attempt(client, reached));
+                }
             }
         }
     }
@@ -285,6 +350,9 @@ impl Model for MembershipModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        if self.liveness.is_some() {
+            return vec![Property::always(VOTES_RETURN, Self::votes_return)];
+        }
         vec![
             Property::always(ONE_HOLDER, |_, state: &State| {
                 let clients = state.clients.iter();

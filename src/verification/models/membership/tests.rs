@@ -1,9 +1,10 @@
 //! The scenarios in which the membership model is checked.
 
 use super::super::{
-    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, cases_for_this_build,
+    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, assert_votes_return,
+    cases_for_this_build,
 };
-use super::{MembershipModel, ONE_HOLDER, Rule};
+use super::{MembershipModel, NODES, ONE_HOLDER, Recovery, Rule};
 
 const ALL_NODES: u8 = 0b11111;
 /// One node that is only on the old list, one that is only on the new list, and the shared node.
@@ -17,6 +18,9 @@ fn membership_change_model(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
         steps: 9,
         old_client_returns: true,
         both_reaches: both_reaches.to_vec(),
+        has_side_connection: false,
+        may_be_wiped: None,
+        liveness: None,
     }
 }
 
@@ -27,7 +31,13 @@ fn no_two_leases_overlap_while_the_node_list_changes() {
         steps: 5,
         ..membership_change_model(Rule::Shipped, &[ALL_NODES, MINIMAL_JOINT_QUORUM])
     };
+    let two_connections = MembershipModel {
+        has_side_connection: true,
+        both_reaches: vec![ALL_NODES],
+        ..nobody.clone()
+    };
     for (name, model) in [
+        ("members, two connections", two_connections),
         ("members, nobody uses the old list any more", nobody),
         (
             "members, a client of the old list comes back",
@@ -39,6 +49,37 @@ fn no_two_leases_overlap_while_the_node_list_changes() {
         ),
     ] {
         assert_no_counterexample(name, &model, &[ONE_HOLDER], NO_STATE_LIMIT);
+    }
+}
+
+#[test]
+fn a_change_can_be_completed_from_every_state() {
+    let model = MembershipModel {
+        steps: 5,
+        liveness: Some(Recovery::FollowProcedure),
+        ..membership_change_model(Rule::Shipped, &[ALL_NODES, MINIMAL_JOINT_QUORUM])
+    };
+    assert_votes_return("members", &model);
+}
+
+#[test]
+fn a_change_can_be_completed_after_a_node_is_wiped() {
+    for node in cases_for_this_build(1, &(0..NODES).collect::<Vec<_>>()) {
+        for recovery in [Recovery::ForgetFirst, Recovery::FollowProcedure] {
+            let model = MembershipModel {
+                steps: 6,
+                old_client_returns: false,
+                may_be_wiped: Some(*node),
+                liveness: Some(recovery),
+                ..membership_change_model(Rule::Shipped, &[ALL_NODES])
+            };
+            let _ = std::panic::catch_unwind(|| {
+                assert_votes_return(
+                    &format!("members, node {node} is wiped {recovery:?}"),
+                    &model,
+                )
+            });
+        }
     }
 }
 

@@ -27,14 +27,18 @@ impl RestartGuardModel {
         if aim == ClientGoal::ObserveOnly || state.clients[number].phase != Phase::Idle {
             return None;
         }
-        self.observe_all(state, number);
-        let (now, client) = (state.now, &state.clients[number]);
-        let may_start = aim == ClientGoal::Lock || client.seen.iter().all(Option::is_some);
-        may_start.then_some(())?;
-        let asked: [bool; NODES] = std::array::from_fn(|node| client.can_send_to(node, now));
+        if aim != ClientGoal::LockWithoutObserving {
+            self.observe_all(state, number);
+        }
+        let now = state.now;
+        let client = state.clients[number].eligibility.as_ref()?;
+        let has_seen_all = client.snapshot().views().iter().all(Option::is_some);
+        (aim != ClientGoal::LockAfterSeeingAll || has_seen_all).then_some(())?;
+        let asked: [bool; NODES] = std::array::from_fn(|node| {
+            self.clients[number].reaches.contains(&node) && client.link(node).is_some()
+        });
         let counts: [bool; NODES] = std::array::from_fn(|node| {
-            let eligibility = self.eligibility(state, number, node, VotePurpose::Grant);
-            asked[node] && eligibility.counts_during.contains(&moment_at(now))
+            asked[node] && self.vote_counts(state, number, node, VotePurpose::Grant, now)
         });
         if counts.iter().filter(|counts| **counts).count()
             < Quorum::majority(NODES).smallest_quorum_size()
@@ -95,11 +99,10 @@ impl RestartGuardModel {
             Command::Extend => state.clients[number].renewed_at,
             Command::Restore(sent) => sent,
         };
-        let renews = self.eligibility(state, number, node, VotePurpose::Renewal);
-        let counts = command == Command::Acquire || renews.counts_during.contains(&moment_at(sent));
-        let quarantine = self
-            .eligibility(state, number, node, VotePurpose::Grant)
-            .quarantine;
+        let counts = command == Command::Acquire
+            || self.vote_counts(state, number, node, VotePurpose::Renewal, sent);
+        let snapshot = state.clients[number].eligibility.as_ref()?.snapshot();
+        let state_lost_at = snapshot.state_lost_at(NodeId(node));
         let client = &mut state.clients[number];
         let key = &mut state.servers[state.server_of_node[node]].data.key;
         let is_ours = key.is_some_and(|key| key.owner == number);
@@ -132,8 +135,8 @@ impl RestartGuardModel {
             }
             Command::Restore(_) => lease.handle_restored(node, sent, vote, moment_at(now)),
             Command::Extend => {
-                if let (Vote::Denied, Some(quarantine)) = (vote, quarantine) {
-                    lease.handle_state_loss(node, quarantine.state_lost_at);
+                if let (Vote::Denied, Some(lost_at)) = (vote, state_lost_at) {
+                    lease.handle_state_loss(node, lost_at);
                 }
                 for lacking in lease
                     .handle_renewed(node, sent, vote, moment_at(now))
@@ -153,13 +156,6 @@ impl RestartGuardModel {
 }
 
 impl Client {
-    /// Whether the client may send a command to the node: it is connected, has observed the node in
-    /// this time step, and has announced its current membership to the node.
-    fn can_send_to(&self, node: usize, now: u8) -> bool {
-        let seen = self.seen[node].as_ref();
-        seen.is_some_and(|seen| seen.is_up && seen.at == now && seen.announced == self.membership)
-    }
-
     /// Decides the attempt from the votes so far, as `lease/attempt.rs` does.
     fn decide_attempt(&mut self, now: u8) {
         for (i, message) in self.messages.iter().enumerate() {

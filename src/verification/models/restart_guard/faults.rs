@@ -1,5 +1,6 @@
 //! The node faults in the restart guard model.
 
+use super::observing::moment_at;
 use super::{DataLoss, Dataset, Fault, Message, Persistence, State};
 
 impl State {
@@ -115,8 +116,8 @@ impl State {
             if let Message::Sent(command) = client.messages[node] {
                 client.messages[node] = Message::Lost(command);
             }
-            if let Some(seen) = &mut client.seen[node] {
-                seen.is_up = false;
+            if let Some(eligibility) = &mut client.eligibility {
+                eligibility.disconnect(node, moment_at(self.now));
             }
         }
     }

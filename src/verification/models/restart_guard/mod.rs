@@ -1,8 +1,8 @@
 //! A model of the restart guard, with exact clocks: clients and three nodes that restart, lose
 //! data, or are promoted, rolled back or replaced.
 //!
-//! Nodes store real records, which only the shipped `NodeRecord::after_observation` changes. The
-//! shipped `Round`, `LeaseState` and `RestartGuard::eligibility` decide attempts. Time passes in
+//! Each client runs the shipped `EligibilityState`, which writes the nodes' records and says whose
+//! votes count, and the shipped `LeaseState`, which decides attempts. Time passes in
 //! steps of [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each
 //! scenario has a set of faults. Each fault happens at most once, in any order and at any time,
 //! between any two observations or commands of any client.
@@ -20,13 +20,21 @@ mod faults;
 mod observing;
 mod tests;
 
+use std::sync::Arc;
+
 use stateright::{Model, Property};
 
-use crate::protocol::{LeaseState, Membership, NodeRecord};
+use super::liveness::VOTES_RETURN;
+use super::side_connection::{SideConnection, SideStep};
+use crate::protocol::{LeaseState, NodeRecord, fixtures};
 
 const NODES: usize = 3;
 /// The time step at which a search begins. The quarantine of the initial records is over by then.
 const SEARCH_START: u8 = 20;
+
+/// The client that may have a second connection, and the node to which it leads.
+const SIDE_CLIENT: usize = 1;
+const SIDE_NODE: usize = 1;
 
 const ONE_HOLDER: &str = "one holder at a time";
 
@@ -61,6 +69,8 @@ enum Rule {
     YoungProcessTrusted,
     /// A flushed node is treated as a node that no client has ever used.
     FlushedTreatedAsUnused,
+    /// A late observation replaces a newer one, and then also applies to another server process.
+    LateObservationTrusted,
 }
 
 #[derive(Clone, Debug)]
@@ -76,6 +86,10 @@ struct RestartGuardModel {
     all_nodes_local: bool,
     clients: Vec<ClientSpec>,
     renewals: Renewals,
+    /// Whether [`SIDE_CLIENT`] has a second connection to [`SIDE_NODE`].
+    has_side_connection: bool,
+    /// Whether the search checks liveness, without commands, instead of mutual exclusion.
+    checks_liveness: bool,
     /// The steps that are applied before the search begins.
     setup_steps: Vec<Step>,
 }
@@ -95,6 +109,8 @@ enum ClientGoal {
     Lock,
     /// The client tries to acquire the lock, but only after it has seen all nodes.
     LockAfterSeeingAll,
+    /// The client tries to acquire the lock, and relies on its earlier observations.
+    LockWithoutObserving,
     ObserveOnly,
 }
 
@@ -156,7 +172,7 @@ enum Persistence {
     NotDurable,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
+#[derive(Clone, Debug, Hash, PartialEq)]
 struct State {
     now: u8,
     /// For each node, the index of the server behind its address.
@@ -166,6 +182,7 @@ struct State {
     /// The faults that have happened, as a bit set of indexes into `possible_faults`.
     happened: u8,
     snapshot: Option<Dataset>,
+    side_connection: Option<SideConnection>,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
@@ -186,7 +203,7 @@ struct Server {
 /// The data that a server stores, and that a snapshot contains.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Dataset {
-    record: Option<NodeRecord>,
+    record: Option<Arc<NodeRecord>>,
     key: Option<Key>,
 }
 
@@ -196,30 +213,16 @@ struct Key {
     expires: u8,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
+#[derive(Clone, Debug, Hash, PartialEq)]
 struct Client {
-    /// When the client first observed a node.
-    first_observed_at: Option<u8>,
-    seen: [Option<ObservedNode>; NODES],
-    membership: Membership,
-    previous_membership: Membership,
+    /// The client's state machine and connections; `None` until its first observation.
+    eligibility: Option<fixtures::Client>,
     phase: Phase,
     sent_at: u8,
     renewed_at: u8,
     lease: LeaseState,
     /// The state of the latest command to each node.
     messages: [Message; NODES],
-}
-
-/// A client's knowledge of a node.
-#[derive(Clone, Debug, Hash, PartialEq, Eq)]
-struct ObservedNode {
-    record: NodeRecord,
-    at: u8,
-    is_up: bool,
-    replaced: Option<u8>,
-    /// The membership that the client announced to the node.
-    announced: Membership,
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
@@ -267,6 +270,7 @@ enum Step {
     Execute(usize, usize),
     Renew(usize),
     Release(usize, usize),
+    Side(SideStep),
 }
 
 impl RestartGuardModel {
@@ -295,6 +299,7 @@ impl RestartGuardModel {
             Step::Execute(client, node) => self.execute_command(&mut next, client, node)?,
             Step::Renew(client) => self.start_renewal(&mut next, client)?,
             Step::Release(client, node) => next.roll_back_key(client, node)?,
+            Step::Side(step) => self.step_side_connection(&mut next, step)?,
         }
         Some(next)
     }
@@ -305,15 +310,13 @@ impl Model for RestartGuardModel {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let take =
-            |state: State, step: &Step| self.apply_step(&state, *step).expect("it can be taken");
-        let mut state = self
-            .setup_steps
-            .iter()
-            .fold(self.state_before_setup(), take);
-        for (i, fault) in self.possible_faults.iter().enumerate() {
-            if let Fault::Observe(..) = fault {
-                state.happened &= !(1 << i);
+        let mut state = self.state_before_setup();
+        for step in &self.setup_steps {
+            // An observation of the setup does not use up the one that the search may inject.
+            if let Step::Inject(Fault::Observe(client, node)) = *step {
+                self.observe(&mut state, client, node);
+            } else {
+                state = self.apply_step(&state, *step).expect("it can be taken");
             }
         }
         vec![state]
@@ -325,8 +328,12 @@ impl Model for RestartGuardModel {
         }
         actions.push(Step::TimePasses);
         actions.extend(self.possible_faults.iter().copied().map(Step::Inject));
+        actions.extend(SideStep::ALL.map(Step::Side));
         for client in 0..self.clients.len() {
             actions.extend([Step::StartAttempt(client), Step::Renew(client)]);
+            if self.checks_liveness {
+                continue;
+            }
             for node in 0..NODES {
                 actions.extend([Step::Execute(client, node), Step::Release(client, node)]);
             }
@@ -338,6 +345,9 @@ impl Model for RestartGuardModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        if self.checks_liveness {
+            return vec![Property::always(VOTES_RETURN, Self::votes_return)];
+        }
         vec![
             Property::always(ONE_HOLDER, |_, state: &State| state.holder_count() <= 1),
             Property::sometimes("a lock is held", |_, state: &State| {

@@ -1,18 +1,21 @@
-//! Observations in the restart guard model. Clients read and update node records, and decide whose
-//! votes count, by the library's own rules. A scenario may disable one rule.
+//! Observations in the restart guard model. The clients' state machines make all decisions. To
+//! leave out a rule, a scenario falsifies what a machine reads, or what it has concluded.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::super::liveness::run_until_all_vote;
+use super::super::side_connection::{SideConnection, SideStep};
 use super::{
-    Client, Dataset, InitialHistory, Message, NODES, ObservedNode, Persistence, Phase,
-    RestartGuardModel, Rule, SEARCH_START, Server, State,
+    Client, Dataset, InitialHistory, Message, NODES, Persistence, Phase, RestartGuardModel, Rule,
+    SEARCH_START, SIDE_CLIENT, SIDE_NODE, Server, State,
 };
+use crate::protocol::fixtures;
 use crate::protocol::{
-    ClockReading, Durability, Eligibility, FenceProposal, LeaseState, Membership, NodeRecord,
-    NodeView, Observation, Quorum, RecordVersion, RestartGuard, StateLoss, VotePurpose,
-    missing_versions,
+    Durability, EligibilitySettings, FenceProposal, LeaseState, NodeRecord, NodeView, Observation,
+    ProcessId, Quorum, RecordVersion, Snapshot, StateLoss, VotePurpose,
 };
-use crate::types::{Eviction, GuardMode, Moment, Ttl};
+use crate::types::{GuardMode, Moment, NodeId, Ttl};
 
 /// The length of one time step. It exceeds the interval at which clients observe nodes, and all
 /// safety margins of the library.
@@ -27,7 +30,7 @@ impl RestartGuardModel {
             let is_used =
                 number < NODES || self.initial_history != InitialHistory::WithUnusedServer;
             let data = Dataset {
-                record: is_used.then(|| self.initial_record(number)),
+                record: is_used.then(|| Arc::new(self.initial_record(number))),
                 key: None,
             };
             Server {
@@ -42,10 +45,7 @@ impl RestartGuardModel {
             }
         };
         let client = Client {
-            first_observed_at: None,
-            seen: [None, None, None],
-            membership: Membership::default(),
-            previous_membership: Membership::default(),
+            eligibility: None,
             phase: Phase::Idle,
             sent_at: 0,
             renewed_at: 0,
@@ -59,6 +59,7 @@ impl RestartGuardModel {
             clients: vec![client; self.clients.len()],
             happened: 0,
             snapshot: None,
+            side_connection: self.has_side_connection.then(SideConnection::default),
         }
     }
 
@@ -104,167 +105,170 @@ impl RestartGuardModel {
         record
     }
 
-    /// Observes a node as the library's connection task (supervisor) does, but atomically. The
-    /// library instead retries if another client has updated the node record in the meantime.
-    pub(super) fn observe(&self, state: &mut State, number: usize, node: usize) {
-        let now = state.now;
-        let server = state.server_of_node[node];
-        let run_id = state.run_id(server);
-        let server = &mut state.servers[server];
-        let client = &mut state.clients[number];
-        let since = *client.first_observed_at.get_or_insert(now);
-        let mut old = server.data.record.clone();
-        let is_of_old =
-            |seen: &&ObservedNode| old.as_ref().is_some_and(|old| old.id == seen.record.id);
-        let others = (0..NODES).filter(|i| *i != node);
-        let others: Vec<_> = others.filter_map(|i| client.seen[i].as_ref()).collect();
-        let is_copy = others.iter().any(|other| is_of_old(other) && other.is_up);
-        let own = client.seen[node].as_ref().filter(is_of_old);
-        let mut missing = Vec::new();
-        if let Some(old) = &old
-            && self.rule != Rule::RollbackNotNoticed
-        {
-            let known: Vec<_> = others.iter().map(|other| other.to_view()).collect();
-            missing = missing_versions(old, &known);
-            let own = own.map(|own| own.record.version());
-            missing.extend(own.filter(|met| !old.includes_version(met)));
-        }
-        let met = others
-            .iter()
-            .map(|other| (other.record.id.clone(), other.record.version()));
-        let met = met.collect();
-        if let Some(old) = &mut old {
-            old.is_durable |= self.rule == Rule::DurabilityAssumed;
-        }
-        let mut durability = durability(server.config);
-        durability.syncs_every_write &= !server.has_replica;
-        let was_used = std::mem::replace(&mut server.is_used, true);
-        let is_used = was_used && self.rule != Rule::FlushedTreatedAsUnused;
-        let is_believed = self.rule == Rule::YoungProcessTrusted;
-        let started = if is_believed { 0 } else { server.started };
-        let observation = Observation {
-            run_id: &run_id,
-            replication_id: &server.replication_id.to_string(),
-            was_replica: server.was_replica && self.rule != Rule::PromotionIgnored,
-            durability,
-            unused_for: (self.all_nodes_local && !is_used).then(|| STEP * u32::from(now - started)),
-            // Derive the node id from the server's `run_id`, so that a node gets a new id each time
-            // it restarts without data.
-            new_id: run_id.replace(':', ""),
-            is_copy,
-            missing_versions: missing,
-            max_ttl: ttl_of_steps(self.clients[number].ttl),
-            client_age: STEP * u32::from(now - since),
-            membership: client.membership.clone(),
-            previous_membership: client.previous_membership.clone(),
-            peers: met,
-            ..Observation::of_durable(steps_to_micros(now))
-        };
-        let mut record = NodeRecord::after_observation(old.as_ref(), &observation);
-        if self.rule == Rule::DeclarationKept {
-            record.is_declared_new |=
-                old.is_some_and(|old| old.is_declared_new && old.id == record.id);
-        }
-        client.handle_observed(node, record.clone(), now);
-        server.data.record = Some(record);
+    fn settings_of(&self, number: usize) -> EligibilitySettings {
+        let max_ttl = ttl_of_steps(self.clients[number].ttl);
+        let mut settings = EligibilitySettings::usual(Quorum::majority(NODES), max_ttl);
+        settings.clock_guard = GuardMode::Off;
+        settings.restart_guard.clock_drift_factor = 0.0;
+        settings.restart_guard.all_nodes_local = self.all_nodes_local;
+        settings
     }
 
-    /// The eligibility of `node`, as the client derives it from its observations.
-    pub(super) fn eligibility(
+    /// Lets a client make one whole observation of a node. The client starts if it has not yet.
+    pub(super) fn observe(&self, state: &mut State, number: usize, node: usize) {
+        self.exchange(state, number, node, |client, server, now| {
+            let _ = client.observe(node, server, now);
+        });
+    }
+
+    pub(super) fn step_side_connection(&self, state: &mut State, step: SideStep) -> Option<()> {
+        let mut side = state.side_connection.take()?;
+        self.exchange(state, SIDE_CLIENT, SIDE_NODE, |client, server, now| {
+            if self.rule == Rule::LateObservationTrusted && step == SideStep::Deliver {
+                // Backdate the stored observations, so that a late one counts as newer.
+                client.machine.edit_views(|view| {
+                    view.reading.sent = view.reading.sent.saturating_sub(Duration::from_nanos(1));
+                });
+            }
+            side.apply(step, client, SIDE_NODE, server, now)
+        })?;
+        state.side_connection = Some(side);
+        Some(())
+    }
+
+    /// Calls `talk` with a client and with the server that is behind the address of `node`.
+    fn exchange<R>(
+        &self,
+        state: &mut State,
+        number: usize,
+        node: usize,
+        talk: impl FnOnce(&mut fixtures::Client, &mut fixtures::Server, Moment) -> R,
+    ) -> R {
+        let now = moment_at(state.now);
+        let index = state.server_of_node[node];
+        let mut server = self.observable_server(state, index);
+        let client = (state.clients[number].eligibility)
+            .get_or_insert_with(|| fixtures::Client::new(self.settings_of(number), now));
+        let result = talk(client, &mut server, now);
+        state.servers[index].data.record = server.record;
+        state.servers[index].is_used = true;
+        result
+    }
+
+    /// The server as observations see it, with the falsifications of the scenario's rule.
+    fn observable_server(&self, state: &State, index: usize) -> fixtures::Server {
+        let server = &state.servers[index];
+        let mut seen = fixtures::Server {
+            process: ProcessId::new(&state.run_id(index)),
+            replication_id: server.replication_id.to_string(),
+            was_replica: server.was_replica,
+            started: moment_at(server.started),
+            record: server.data.record.clone(),
+            is_declared_new: false,
+            // A node gets a new id each time it restarts without data.
+            ..fixtures::Server::declared_new(u64::from(server.run) << 8 | index as u64)
+        };
+        seen.storage.durability = durability(server.config);
+        seen.storage.durability.syncs_every_write &= !server.has_replica;
+        seen.storage.looks_unused = !server.is_used;
+        if self.rule == Rule::DurabilityAssumed {
+            seen.edit_record(|record| record.is_durable = true);
+        } else if self.rule == Rule::PromotionIgnored {
+            seen.was_replica = false;
+        } else if self.rule == Rule::YoungProcessTrusted {
+            seen.started = Moment::default();
+        } else if self.rule == Rule::FlushedTreatedAsUnused {
+            seen.storage.looks_unused = true;
+        } else if self.rule == Rule::RollbackNotNoticed {
+            let every_version = (0..server.run).map(|run| RecordVersion {
+                run: format!("{}:{run}", SERVERS[index]),
+                sequence: u64::MAX,
+            });
+            seen.edit_record(|record| {
+                record.past_runs = every_version.collect();
+                record.sequence += 100;
+            });
+        }
+        seen
+    }
+
+    /// Whether a reply on the client's main connection to `node` counts, if its command was sent at
+    /// the step `sent`.
+    pub(super) fn vote_counts(
         &self,
         state: &State,
         number: usize,
         node: usize,
         purpose: VotePurpose,
-    ) -> Eligibility {
-        let max_ttl = ttl_of_steps(self.clients[number].ttl);
-        let is_left_out = |rules: &[Rule]| rules.contains(&self.rule);
-        let known = |seen: &Option<ObservedNode>| {
-            let mut known = seen.as_ref()?.to_view();
-            let record = known.record_mut();
-            // Under `RecreatedRecordTrusted`, also disable the check for replaced servers. A wiped
-            // node gets a new id, so that check would quarantine it and hide the omitted rule.
-            let ignores_replacement =
-                is_left_out(&[Rule::RecreatedRecordTrusted, Rule::ReplacementNotNoticed]);
-            if ignores_replacement {
-                record.memberships.clear();
-            }
-            let is_of_another_process =
-                record.state_loss == StateLoss::NoRecord && !record.run.ends_with(":0");
-            if is_left_out(&[Rule::RecreatedRecordTrusted]) && is_of_another_process {
-                record.intact_since = 0;
-            }
-            if is_left_out(&[Rule::OwnTtlOnly]) {
-                let announced = &mut record.announced_ttls;
-                announced.retain(|ttl, _| *ttl == max_ttl.as_millis());
-            }
-            known.replaced_at = known.replaced_at.filter(|_| !ignores_replacement);
-            if is_left_out(&[Rule::TtlNotReadAgain]) {
-                known.reading.sent = moment_at(state.now);
-            }
-            Some(known)
+        sent: u8,
+    ) -> bool {
+        let Some(client) = &state.clients[number].eligibility else {
+            return false;
         };
-        let guard = RestartGuard {
-            guarding: GuardMode::On,
-            clock_drift_factor: 0.0,
-            eviction: Eviction::Refused,
-            max_ttl,
-            all_nodes_local: self.all_nodes_local,
+        let Some(process) = client.link(node) else {
+            return false;
         };
-        let known = state.clients[number].seen.each_ref().map(known);
-        let mut eligibility = guard.eligibility(node, &known, purpose);
-        let counts = &mut eligibility.counts_during;
-        if is_left_out(&[Rule::QuarantineTooShort]) {
-            counts.start = counts.start.saturating_sub(STEP + STEP / 2);
+        let mut snapshot = Snapshot::clone(client.snapshot());
+        let mut process = process.clone();
+        let sent = moment_at(sent);
+        if self.rule != Rule::Shipped {
+            snapshot.edit_views(|view| self.falsify(view, number, sent));
         }
-        // Under these two wrong rules, let votes count forever. Otherwise the client would have to
-        // observe the nodes again, to tell each node about the others. That extra observation would
-        // hide the bug.
-        if is_left_out(&[Rule::ReplacementNotNoticed, Rule::TtlNotReadAgain]) {
-            counts.end = Moment::NEVER;
+        if self.rule == Rule::LateObservationTrusted {
+            let view = snapshot.views()[node].as_ref();
+            process = view.map_or(process, |view| ProcessId::new(&view.record.run));
         }
-        eligibility
+        if self.rule == Rule::QuarantineTooShort {
+            let early = STEP + STEP / 2;
+            snapshot.edit_views(|view| {
+                let record = view.record_mut();
+                record.intact_since = record.intact_since.saturating_sub(early.as_micros() as u64);
+            });
+        }
+        let refusal = match purpose {
+            VotePurpose::Grant => {
+                snapshot.grant_refusal_of_process(NodeId(node), &process, sent, sent)
+            }
+            VotePurpose::Renewal => snapshot.renewal_refusal(NodeId(node), &process, sent),
+        };
+        refusal.is_none()
     }
-}
 
-impl Client {
-    fn handle_observed(&mut self, node: usize, record: NodeRecord, now: u8) {
-        let before = self.seen[node].take();
-        let replaced = before.and_then(|before| {
-            let is_same = before.record.id == record.id;
-            if is_same { before.replaced } else { Some(now) }
-        });
-        self.seen[node] = Some(ObservedNode {
-            record,
-            at: now,
-            is_up: true,
-            replaced,
-            announced: self.membership.clone(),
-        });
-        let seen = self.seen.iter().flatten();
-        let mut ids: Vec<_> = seen.map(|seen| seen.record.id.as_str()).collect();
-        let met = ids.len();
-        ids.sort_unstable();
-        ids.dedup();
-        if ids.len() < met || met < 2 {
-            return;
+    /// Removes from a client's view of a node the evidence that the scenario's rule ignores.
+    fn falsify(&self, view: &mut NodeView, number: usize, now: Moment) {
+        // Under `RecreatedRecordTrusted`, also disable the check for replaced servers. A wiped node
+        // gets a new id, so that check would quarantine it and hide the omitted rule.
+        if let Rule::RecreatedRecordTrusted | Rule::ReplacementNotNoticed = self.rule {
+            view.record_mut().memberships.clear();
+            view.replaced_at = None;
         }
-        ids.resize(NODES, "~");
-        let list = Membership::from(&*format!("2 of {}", ids.join(" ")));
-        if list != self.membership {
-            self.previous_membership = std::mem::replace(&mut self.membership, list);
+        if self.rule == Rule::TtlNotReadAgain {
+            view.reading.sent = now;
+        }
+        let record = view.record_mut();
+        let is_recreated = record.state_loss == StateLoss::NoRecord && !record.run.ends_with(":0");
+        if self.rule == Rule::RecreatedRecordTrusted && is_recreated {
+            record.intact_since = 0;
+        }
+        if self.rule == Rule::DeclarationKept && !is_recreated {
+            record.is_declared_new = true;
+        }
+        if self.rule == Rule::OwnTtlOnly {
+            let own = ttl_of_steps(self.clients[number].ttl).as_millis();
+            record.announced_ttls.retain(|ttl, _| *ttl == own);
         }
     }
-}
 
-impl ObservedNode {
-    fn to_view(&self) -> NodeView {
-        let reading = ClockReading::at(moment_at(self.at), steps_to_micros(self.at));
-        NodeView {
-            is_up: self.is_up,
-            replaced_at: self.replaced.map(moment_at),
-            ..NodeView::new(self.record.clone(), reading, self.announced.clone())
-        }
+    /// Whether all clients get the votes of all nodes if no further fault happens.
+    pub(super) fn votes_return(&self, state: &State) -> bool {
+        let now = moment_at(state.now);
+        let mut servers = (state.server_of_node).map(|index| self.observable_server(state, index));
+        let clients = state.clients.iter().enumerate().map(|(number, client)| {
+            let started = client.eligibility.clone();
+            let new = || fixtures::Client::new(self.settings_of(number), now);
+            (started.unwrap_or_else(new), 0..NODES)
+        });
+        run_until_all_vote(&mut clients.collect::<Vec<_>>(), &mut servers, now).is_some()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::super::{
     self as models, BOUNDS, Bounds, assert_finds_counterexample, assert_no_counterexample,
-    cases_for_this_build,
+    assert_votes_return, cases_for_this_build,
 };
 use super::{
     ClientGoal, ClientSpec, DataLoss, Fault, InitialHistory, NODES, ONE_HOLDER, Persistence,
@@ -37,6 +37,8 @@ fn base_scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
             client_reaching_all_nodes(2, ClientGoal::ObserveOnly),
         ],
         renewals: Renewals::No,
+        has_side_connection: false,
+        checks_liveness: false,
         setup_steps: vec![
             Step::StartAttempt(0),
             Step::Execute(0, 0),
@@ -272,9 +274,45 @@ fn local_server_replaced_by_unused(rule: Rule) -> RestartGuardModel {
     model
 }
 
+/// The second client has two connections to a node that loses data. It has observed all nodes, and
+/// may observe each of them once more, at any time before its attempt.
+fn two_connections(rule: Rule, lost: DataLoss) -> RestartGuardModel {
+    let mut model = RestartGuardModel {
+        steps: 0,
+        config: Persistence::NotDurable,
+        has_side_connection: true,
+        possible_faults: vec![Fault::Restart(1, lost, Persistence::NotDurable)],
+        ..base_scenario(rule, &[])
+    };
+    model.clients.truncate(2);
+    model.clients[1].goal = ClientGoal::LockWithoutObserving;
+    let observations = ALL_NODES.map(|node| Fault::Observe(1, node));
+    model.possible_faults.extend(observations);
+    let twice = [observations; 2].concat();
+    model
+        .setup_steps
+        .extend(twice.into_iter().map(Step::Inject));
+    model
+}
+
+fn two_connections_to_restarted_node(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
+        steps: 1,
+        ..two_connections(rule, DataLoss::Locks)
+    }
+}
+
+fn two_connections_to_wiped_node(rule: Rule) -> RestartGuardModel {
+    two_connections(rule, DataLoss::All)
+}
+
 type Scenario = (&'static str, fn(Rule) -> RestartGuardModel);
 
-const SCENARIOS: [Scenario; 17] = [
+const SCENARIOS: [Scenario; 19] = [
+    (
+        "restarts, two connections",
+        two_connections_to_restarted_node,
+    ),
     ("restarts, a promotion", replica_promoted),
     ("restarts, an old file is loaded", old_snapshot_loaded),
     (
@@ -328,17 +366,32 @@ const SCENARIOS: [Scenario; 17] = [
         "restarts, an idle server at an address of this machine",
         local_server_replaced_by_unused,
     ),
+    (
+        "restarts, two connections to a wiped node",
+        two_connections_to_wiped_node,
+    ),
 ];
 
 #[test]
 fn no_two_leases_overlap_whatever_nodes_forget() {
-    for (name, model) in cases_for_this_build(2, &SCENARIOS) {
+    for (name, model) in cases_for_this_build(3, &SCENARIOS) {
         assert_no_counterexample(
             name,
             &model(Rule::Shipped),
             &[ONE_HOLDER],
             models::NO_STATE_LIMIT,
         );
+    }
+}
+
+#[test]
+fn votes_return_whatever_nodes_forget() {
+    for (name, model) in cases_for_this_build(1, &SCENARIOS) {
+        let model = RestartGuardModel {
+            checks_liveness: true,
+            ..model(Rule::Shipped)
+        };
+        assert_votes_return(name, &model);
     }
 }
 
@@ -356,6 +409,7 @@ fn each_rule_is_needed() {
     }
     let models = [
         replica_promoted(Rule::PromotionIgnored),
+        two_connections_to_restarted_node(Rule::LateObservationTrusted),
         replica_promoted(Rule::QuarantineTooShort),
         node_becomes_durable(Rule::DurabilityAssumed),
         server_replaced(Rule::ReplacementNotNoticed),

@@ -1,0 +1,165 @@
+//! The two ends of an observation: what a client writes into a node's record after it has read the
+//! node, and what the client keeps of the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::clock_offsets::ClockOffset;
+use super::membership::Membership;
+use super::node_record::{NodeRecord, Observation, RecordVersion};
+use super::quarantine::{NodeView, missing_versions};
+use super::server::ServerReport;
+use super::snapshot::Snapshot;
+use crate::types::{NewNodeAssumption, NodeId};
+
+/// The placeholder that the node record stores instead of the `run_id` while a cluster migrates our
+/// keys to another master. It makes an aborted migration look like a restart, because locks that
+/// had already moved are then missing on this server.
+const MIGRATING_RUN_ID: &str = "moving";
+
+/// The inputs of an observation that are neither in the server's report nor in the snapshot.
+pub(super) struct ClientInputs {
+    /// The time since the client was created.
+    pub(super) age: Duration,
+    /// The offsets of the node's clock from its peers' clocks, by peer id.
+    pub(super) clock_offsets: Vec<(String, ClockOffset)>,
+    /// The id for a node that needs a new one.
+    pub(super) random: u64,
+}
+
+impl Snapshot {
+    /// Applies `report` and this client's announcements to the record of `node`. Returns the view
+    /// that the client has of the node once that record is stored.
+    pub(super) fn view_after(
+        &self,
+        node: NodeId,
+        report: &ServerReport,
+        client: ClientInputs,
+    ) -> NodeView {
+        let observation = self.observation(node, report, client);
+        NodeView {
+            record: NodeRecord::after_observation(report.record.as_deref(), &observation).into(),
+            persistence: report.storage.persistence,
+            reading: report.reading,
+            uptime: report.identity.uptime,
+            is_up: true,
+            is_excluded: observation.is_excluded,
+            announced_membership: observation.membership,
+            replaced_at: None,
+        }
+    }
+
+    fn observation<'a>(
+        &self,
+        node: NodeId,
+        report: &'a ServerReport,
+        client: ClientInputs,
+    ) -> Observation<'a> {
+        let ServerReport {
+            identity, storage, ..
+        } = report;
+        let membership = self.membership_to_announce(node);
+        let announced = self.views[node.0].as_ref();
+        let announced = announced.map(|view| &view.announced_membership);
+        let peers = self.peer_views(node).map(|view| &view.record);
+        Observation {
+            now: report.reading.clock,
+            run_id: if report.is_migrating() {
+                MIGRATING_RUN_ID
+            } else {
+                identity.process.as_str()
+            },
+            replication_id: &identity.replication_id,
+            was_replica: identity.was_replica,
+            durability: storage.durability,
+            unused_for: report.unused_for(),
+            evicted_keys: storage.evicted_keys,
+            is_declared_new: report.is_declared_new
+                || self.settings.new_nodes == NewNodeAssumption::HoldNoLocks,
+            new_id: format!("{:016x}", client.random),
+            is_copy: self.has_copy_of_record(node, report),
+            missing_versions: (report.record.as_ref())
+                .map(|record| self.missing_versions(node, record))
+                .unwrap_or_default(),
+            is_read_only: self.settings.is_read_only || self.is_shut_down,
+            is_excluded: !self.settings.is_read_only
+                && (self.excluding_superset(&membership, Some((node, report)))).is_some(),
+            max_ttl: self.settings.restart_guard.max_ttl,
+            client_age: client.age,
+            retention: self.settings.retention,
+            membership_age: self.membership_age(&membership, report.reading.received),
+            previous_membership: announced
+                .filter(|announced| **announced != membership)
+                .cloned()
+                .unwrap_or_default(),
+            is_present_closed: self.is_closed_on_current_quorum(&membership),
+            membership,
+            peers: (peers.clone())
+                .map(|record| (record.id.clone(), record.version()))
+                .collect(),
+            peer_records: peers.map(Arc::clone).collect(),
+            clock_offsets: client.clock_offsets,
+        }
+    }
+
+    /// Our membership does not yet include a node that we are observing for the first time. Such a
+    /// node gets no membership, unless we have already announced one to another node.
+    fn membership_to_announce(&self, node: NodeId) -> Membership {
+        let has_announced = self
+            .observed_views()
+            .any(|(_, view)| !view.announced_membership.is_empty());
+        if has_announced || self.views[node.0].is_some() {
+            self.membership.clone()
+        } else {
+            Membership::default()
+        }
+    }
+
+    /// The views of the observed nodes other than `node`.
+    fn peer_views(&self, node: NodeId) -> impl Iterator<Item = &NodeView> + Clone {
+        let views = self.observed_views();
+        views.filter_map(move |(other, view)| (other != node).then_some(view))
+    }
+
+    /// Whether the reporting server has a copy of the data of another admitted node. A copy shows
+    /// as two processes with the same record id. A server that has only moved from one name to
+    /// another is no copy: it is not admitted under the former name any more.
+    fn has_copy_of_record(&self, node: NodeId, report: &ServerReport) -> bool {
+        let Some(record) = &report.record else {
+            return false;
+        };
+        self.nodes().any(|other| {
+            other != node && self.admitted[other.0].is_some() && self.record_id(other) == record.id
+        })
+    }
+
+    /// The versions of `record` that this client or the node's peers have seen, but that are
+    /// missing from the record's history.
+    fn missing_versions(&self, node: NodeId, record: &NodeRecord) -> Vec<RecordVersion> {
+        let mut missing = missing_versions(record, self.peer_views(node));
+        let own = self.views[node.0].as_ref().map(|view| &view.record);
+        let seen = own.filter(|own| own.id == record.id);
+        let seen = seen.map(|own| own.version());
+        missing.extend(seen.filter(|version| !record.includes_version(version)));
+        missing
+    }
+
+    /// Stores `view` as the last observation of `node`, and notes whether another server has
+    /// replaced the previous one.
+    pub(super) fn store_view(&mut self, node: NodeId, mut view: NodeView) {
+        if let Some(previous) = &self.views[node.0] {
+            let [before, now] = [&previous.record, &view.record];
+            // After a `FLUSHALL`, the same server process has a new record id. That is no
+            // replacement if the user vouches that new nodes hold no locks.
+            let is_vouched_for =
+                self.settings.new_nodes == NewNodeAssumption::HoldNoLocks && before.run == now.run;
+            view.replaced_at = if before.id == now.id || is_vouched_for {
+                previous.replaced_at
+            } else {
+                Some(view.reading.received)
+            };
+        }
+        self.views[node.0] = Some(view);
+        self.derive_eligibility();
+    }
+}
