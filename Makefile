@@ -5,7 +5,7 @@ CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 # What `make test` builds, and in the same build the tool that other targets run.
-TESTED := --locked -p redlock-quorum -p redlock-cli -p redlock-console -p redlock-lab -p redlock-serve -p redlock-testing --all-features
+TESTED := --locked -p redlock-quorum -p redlock-cli -p redlock-console -p redlock-lab -p redlock-proto -p redlock-serve -p redlock-testing --all-features
 REDLOCK := $(TARGET)/debug/redlock
 
 # Tests send signals, which programs ignore that a script has started in the background.
@@ -18,7 +18,7 @@ export RUST_TEST_THREADS ?= 10
 # `idna_adapter` is pinned to 1.0.0 in Cargo.lock: later ones bring some twenty crates of Unicode tables for host names.
 MAX_CRATES := 60
 
-.PHONY: help setup tool demo test check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model \
+.PHONY: help setup tool demo test check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model mutants \
 	schedules sim sim-bugs fuzz bench counts docker-image docker-up docker-down docker-test shop shop-mistakes
 .DEFAULT_GOAL := help
 
@@ -111,7 +111,10 @@ matrix: servers ## run the tests on each of these servers, and write the table i
 	@TESTED="$(TESTED)" $(HEARING) sh scripts/matrix.sh $(SERVERS)
 
 model: ## search the models of fencing, of the guards and of a changing node list to their full bounds; prints the numbers of states
-	$(CARGO) test --release --locked -p redlock-quorum --lib verification::models -- --nocapture --test-threads 1
+	$(CARGO) test --release --locked -p redlock-proto --lib models:: -- --nocapture --test-threads 1
+
+mutants: ## see that the tests of redlock-proto notice changes to its code; SHARD=K/N tests a part; resumes
+	@sh scripts/mutants.sh $(SHARD)
 
 SCHEDULES ?= 4000
 schedules: ## explore the orders in which threads take their steps: all of small tests, SCHEDULES (4000) of others; prints the numbers

@@ -13,6 +13,7 @@
 set -eu
 
 # Fields: name, minutes on two cores with nothing built, files that it checks, command. Sorted by minutes.
+# crates/redlock-proto counts as a part of the library, with the name src/proto.
 parts() {
     cat <<'END'
 alerts       1  docs/prometheus|tests/alerts             sh scripts/alerts.sh
@@ -23,7 +24,7 @@ examples     4  examples                                 cargo test --locked -p 
 platforms    4  Cargo                                    sh scripts/platforms.sh
 schedules    5  src                                      make schedules
 differential 5  crates/redlock-sim|src/node/commands     cargo test --locked -p redlock-sim
-fuzz         5  src/config|src/node|src/protocol|fuzz    make fuzz
+fuzz         5  src/config|src/node|src/proto|fuzz       make fuzz
 foreign      5  tests/foreign|docs/key-formats           make foreign
 docker       5  docker|crates/redlock-testing            make docker-test
 planted      6  src/verification/planted|crates/redlock-lab make planted
@@ -31,10 +32,11 @@ released     6  src|tests/released                       make released
 shop         6  examples/shop|crates/redlock-lab/src/chaos/service make shop shop-mistakes SEEDS=1
 counts       7  src|benches|Cargo                        make counts
 newest       8  Cargo                                    sh scripts/newest.sh
-model        12 src/protocol|src/verification/models     make model
+model        12 src/proto                                make model
 sim-bugs     30 src                                      make sim-bugs
 simulation   45 src                                      make sim SEEDS=100000
 servers      60 src/node|scripts/servers|scripts/matrix  make matrix
+mutants      120 src/proto                               make mutants
 END
 }
 
@@ -84,7 +86,7 @@ since() {
     until=$(($(date +%s) + $2 * 60))
     parts >"$logs/parts"
     while read -r name minutes files _; do
-        git diff --name-only "$1" | grep -qE "^($files)" || continue
+        git diff --name-only "$1" | sed 's|^crates/redlock-proto|src/proto|' | grep -qE "^($files)" || continue
         if [ $(($(date +%s) + minutes * 60)) -gt "$until" ]; then
             row "$name" "no time: it takes $minutes min" 0
         else

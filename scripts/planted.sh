@@ -4,7 +4,7 @@
 #
 #   scripts/planted.sh COMMAND...
 #   scripts/planted.sh --edit        plants the bugs here, to mend the patch after a change of the code around them; then:
-#                                    git diff -U2 -- src >tests/planted.patch && git checkout -- src
+#                                    git diff -U2 HEAD -- src crates >tests/planted.patch && git checkout HEAD -- src crates
 set -eu
 
 cd "$(dirname -- "$0")/.."

@@ -9,11 +9,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::Settings;
+use crate::config::{Retry, Settings};
 use crate::error::{NodeFailure, ReleaseError, Released, SettingOrigin, SettingsError, Votes};
 use crate::lock::{Guard, Leadership, Permit, WriteGuard};
 use crate::monitoring::{KeyContent, NodeInspection, NodeResult, NodeStatus, Removal};
-use crate::protocol::{OtherClients, Retry};
+use crate::protocol::OtherClients;
 
 /// Deprecated alias of the [`NodeResult`] of a removal.
 #[deprecated(note = "is `NodeResult<Removal>`")]

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 const ARROWS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("clock", &["types"]),
-    ("protocol", &["types"]),
     ("error", &["protocol", "types"]),
     ("config", &["error", "protocol", "types"]),
     ("eligibility", &["error", "protocol", "types"]),
@@ -48,7 +47,15 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "lease",
         &[
-            "clock", "config", "error", "group", "node", "protocol", "types", "wait",
+            "clock",
+            "config",
+            "eligibility",
+            "error",
+            "group",
+            "node",
+            "protocol",
+            "types",
+            "wait",
         ],
     ),
     ("fenced", &["config", "error", "lock", "types"]),
@@ -84,16 +91,10 @@ fn parts_name_only_what_they_may() {
 }
 
 /// The files that name each other in a circle, by their directory. No file may join them.
-const CIRCLES: &[(&str, &[&str])] = &[
-    (
-        "config",
-        &["nodes", "registry", "settings", "sources", "tls"],
-    ),
-    (
-        "protocol::eligibility",
-        &["clock_offsets", "membership", "node_record", "quarantine"],
-    ),
-];
+const CIRCLES: &[(&str, &[&str])] = &[(
+    "config",
+    &["nodes", "registry", "settings", "sources", "tls"],
+)];
 
 /// Within a directory, that is. Its `mod.rs` has what the files share, and a directory within counts as one file.
 #[test]
@@ -272,6 +273,35 @@ fn uses_redis_rs(package: &Path) -> bool {
     let manifest = fs::read_to_string(package.join("Cargo.toml")).unwrap();
     let mut names = manifest.lines().map(|line| line.split(['.', ' ']).next());
     names.any(|name| name == Some("redis"))
+}
+
+/// The compiler keeps tokio out of `redlock-proto`, but not the standard library.
+#[test]
+fn the_protocol_has_no_shared_state_and_no_io() {
+    let impure = [
+        "Mutex",
+        "RwLock",
+        "Atomic",
+        "Cell<",
+        "OnceLock",
+        "static mut",
+        "async ",
+        "Instant",
+        "SystemTime",
+        "std::env",
+        "std::fs",
+        "std::io",
+        "std::net",
+        "std::thread",
+    ];
+    for file in sources(&source_dir().join("../crates/redlock-proto/src")) {
+        let text = fs::read_to_string(&file).unwrap();
+        let is_test = file.ends_with("tests.rs") || file.iter().any(|name| name == "models");
+        for line in code_lines(&text).filter(|_| !is_test) {
+            let word = impure.iter().find(|word| line.contains(**word));
+            assert_eq!(word, None, "{}: {line}", file.display());
+        }
+    }
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod nodes;
 mod origins;
 #[cfg(feature = "config")]
 mod registry;
+mod retry;
 #[cfg(any(feature = "config", feature = "tls"))]
 mod secret_files;
 mod settings;
@@ -38,7 +39,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::error::{SettingOrigin, SettingsError};
-use crate::protocol::{LONGEST_LEASE, Quorum, QuorumSize, Retry};
+use crate::protocol::{LONGEST_LEASE, Quorum, QuorumSize};
 use crate::types::{Eviction, GuardMode, Login, NewNodeAssumption, Ttl};
 
 use nodes::{ConnectOptions, ParsedNodes, setters};
@@ -48,6 +49,7 @@ use settings::PlainSettings;
 pub use nodes::NodeOptions;
 #[cfg(feature = "config")]
 pub use registry::Setting;
+pub use retry::Retry;
 pub use settings::{Fencing, Settings};
 
 pub(crate) use credentials::{Credentials, Password};
@@ -399,7 +401,7 @@ impl RedlockBuilder {
         ] {
             self.origins.set(setting, SettingOrigin::Code);
         }
-        self.values.retry = retry;
+        self.values.retry = retry.0;
         self.mark_set_in_code("retry.delay")
     }
 
@@ -512,7 +514,7 @@ impl RedlockBuilder {
         }
         errors.ok_or_record(values.check_retention());
         let max_ttl = Ttl::from_duration(self.max_ttl);
-        errors.ok_or_record(LeaseTerms::new_checked(
+        errors.ok_or_record(settings::checked_lease_terms(
             max_ttl,
             values.drift,
             self.ttl,

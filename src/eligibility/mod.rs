@@ -1,5 +1,5 @@
 //! The eligibility tracker: the handle through which a client's tasks share the state machine that
-//! decides whose votes count. It makes no decision; `protocol/eligibility/state.rs` makes them all.
+//! decides whose votes count. It makes no decision; `EligibilityState` makes them all.
 //!
 //! The tasks of the connections feed the machine. All other code reads the snapshot that the
 //! machine has published, and does not wait for the machine's mutex.

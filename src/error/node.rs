@@ -8,7 +8,7 @@ use crate::types::QuarantineCause;
 
 // Besides its message here, a new variant needs:
 // - a name in `kind`, and an entry in `NodeStatus::is_connected` if the connection stays open;
-// - code that detects it: in `protocol/eligibility/snapshot.rs` if the node stays connected, or in
+// - code that detects it: in `Snapshot` if the node stays connected, or in
 //   `node/server_facts.rs` if the node is not used until the cause is gone;
 // - advice in `advice.rs`, and a case in that module's test, which requires a row in
 //   `docs/messages.md`.

@@ -1,4 +1,4 @@
-//! The acquire loop: waits for a lock by executing the steps that `protocol/wait/state.rs` returns.
+//! The acquire loop: waits for a lock by executing the steps that `WaiterState` returns.
 
 use std::pin::pin;
 use std::sync::Arc;

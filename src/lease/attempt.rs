@@ -1,5 +1,5 @@
 //! One attempt to acquire a lock: sends the acquire request to all nodes, and rolls back if it
-//! fails. `protocol/lease/state.rs` evaluates the replies.
+//! fails. `LeaseState` evaluates the replies.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,7 +20,7 @@ use crate::error::{LockError, NodeVote};
 use crate::group::{Fanout, NodeGroup, PendingAcquire, linked_nodes, vote_of};
 use crate::node::{AcquireOutcome, Denial, acquire as acquire_keys, raise_fence};
 use crate::protocol::{
-    Attempt, AttemptStep, Decision, FenceProposal, NodeSet, Retry, Role, Round, RoundFailure,
+    Attempt, AttemptStep, Decision, FenceProposal, NodeSet, RetryPolicy, Role, Round, RoundFailure,
 };
 use crate::types::{
     Claim, FencingToken, GuardMode, Moment, Timer as _, Token, format_leader_label,
@@ -36,7 +36,7 @@ pub(crate) struct LockRequest<'a> {
     pub(crate) claim: &'a Claim,
     pub(crate) terms: LeaseTerms,
     pub(crate) keep: HoldOptions,
-    pub(crate) retry: Retry,
+    pub(crate) retry: RetryPolicy,
     /// The total time limit of `lock`; zero means a single attempt.
     pub(crate) max_wait: Duration,
     pub(crate) label: TokenLabel<'a>,

@@ -1,5 +1,5 @@
 //! The shared handle of a lease, used by the attempt, the guard and the renewer from the acquire
-//! request to the last release. `protocol/lease/state.rs` makes the decisions, and this module
+//! request to the last release. `LeaseState` makes the decisions, and this module
 //! carries them out.
 
 use std::future::poll_fn;

@@ -10,7 +10,7 @@ use super::label::Label;
 use crate::config::HoldOptions;
 use crate::error::LockError;
 use crate::lease::{Coordinator, LockRequest, lock, try_lock};
-use crate::protocol::Retry;
+use crate::protocol::RetryPolicy;
 use crate::types::Claim;
 
 /// How long to retry after collisions, as a multiple of `node_timeout`. In a collision, competing
@@ -26,7 +26,7 @@ pub(crate) struct LockOptions {
     pub(super) ttl: Duration,
     pub(super) min_validity: Option<Duration>,
     pub(super) max_wait: Duration,
-    pub(super) retry: Retry,
+    pub(super) retry: RetryPolicy,
     pub(super) keep: HoldOptions,
     pub(super) label: Label,
 }
@@ -205,7 +205,7 @@ macro_rules! setters {
 
         /// Sets the strategy for waiting for the lock, overriding the client's default.
         pub fn retry(self, retry: crate::Retry) -> Self {
-            self.set(|locking| locking.retry = retry)
+            self.set(|locking| locking.retry = retry.0)
         }
     };
 }

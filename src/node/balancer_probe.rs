@@ -1,5 +1,5 @@
 //! The IO of the load-balancer probe: opens further connections to a node's address, and shares the
-//! result with other clients. `protocol/eligibility/probe.rs` has the purpose and the rules.
+//! result with other clients. `eligibility/probe.rs` in `redlock-proto` has the purpose and the rules.
 
 use std::time::Duration;
 

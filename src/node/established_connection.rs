@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::lock_multiplexer::Multiplexer;
 use super::server_facts::NodeFacts;
 use super::transport::Certificate;
-use super::{NodeContext, node_record_codec};
+use super::{NodeContext, stored_record};
 use crate::error::NodeFailure;
 use crate::protocol::{NodeRecord, ProcessId};
 use crate::types::{Epoch, Subscription};
@@ -69,6 +69,6 @@ impl Link {
 
     /// Removes the clients' announcements from the node's record.
     pub(crate) async fn forget_clients(self: Arc<Self>) -> Result<(), NodeFailure> {
-        node_record_codec::update_record(&self.mux, NodeRecord::without_announcements).await
+        stored_record::update_record(&self.mux, NodeRecord::without_announcements).await
     }
 }

@@ -1,8 +1,6 @@
-//! Verification code: the models, the simulation and the Shuttle harness. None of it is shipped, so
-//! a reader of the library can skip this module.
+//! Verification code: the simulation and the Shuttle harness. None of it is shipped, so a reader
+//! of the library can skip this module.
 
-#[cfg(test)]
-mod models;
 pub(crate) mod planted;
 #[cfg(all(test, redlock_shuttle))]
 pub(crate) mod shuttle_harness;

@@ -1,5 +1,5 @@
 //! The IO side of waiting: chooses the queue nodes, sends them messages, receives their
-//! notifications, and wakes local waiters. `protocol/wait/state.rs` decides what each waiter does.
+//! notifications, and wakes local waiters. `WaiterState` decides what each waiter does.
 
 mod waiter;
 

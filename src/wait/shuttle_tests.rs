@@ -7,7 +7,7 @@ use shuttle::{future, thread};
 use super::*;
 use crate::lease::Coordinator;
 use crate::protocol::{
-    RegisterOutcome, Retry, RetryableFailure, SleepWatch, WaitMode, WaitStep, WaitTerms,
+    RegisterOutcome, RetryPolicy, RetryableFailure, SleepWatch, WaitMode, WaitStep, WaitTerms,
 };
 use crate::types::{NotifyTarget, QueueReply, RegisterReply, Ticket};
 use crate::verification::planted::Fault;
@@ -53,7 +53,7 @@ impl Place {
         let nodes = &self.coordinator.nodes;
         let terms = WaitTerms {
             mode: WaitMode::InQueue,
-            retry: Retry::default(),
+            retry: RetryPolicy::default(),
             deadline: Moment::NEVER,
             node_timeout: nodes.settings.node_timeout(),
         };
@@ -111,7 +111,7 @@ impl Place {
         ));
         if turn == QueueReply::Free {
             // The pause after a free lock that could not be acquired.
-            self.clock.advance(Retry::default().poll_interval_min);
+            self.clock.advance(RetryPolicy::default().poll_interval_min);
         }
     }
 

@@ -36,19 +36,57 @@ fn released_items_are_still_there() {
 
 /// The public items of the library and of its testing kit.
 fn today() -> BTreeSet<String> {
-    let described = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../doc");
-    let mut items = BTreeSet::new();
-    for library in ["redlock_quorum.json", "redlock_testing.json"] {
-        let api = Builder::from_rustdoc_json(described.join(library)).omit_blanket_impls(true);
-        let api = api.build().unwrap_or_else(|error| {
-            panic!("{library}: {error}. If this Rust writes another format, take the version of public-api that reads it.")
-        });
-        items.extend(api.items().map(ToString::to_string));
-    }
+    let mut items = items_of("redlock_quorum");
+    inline_reexports(&mut items, &items_of("redlock_proto"));
+    items.extend(items_of("redlock_testing"));
     // No program can name these traits.
     let hidden = ["core::marker::Freeze", "core::marker::UnsafeUnpin"];
     items.retain(|item| !hidden.iter().any(|name| item.contains(name)));
     items
+}
+
+fn items_of(library: &str) -> BTreeSet<String> {
+    let described = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("../doc/{library}.json"));
+    let api = Builder::from_rustdoc_json(described).omit_blanket_impls(true);
+    let api = api.build().unwrap_or_else(|error| {
+        panic!("{library}: {error}. If this Rust writes another format, take the version of public-api that reads it.")
+    });
+    api.items()
+        .map(|item| shorten_proto_paths(&item.to_string()))
+        .collect()
+}
+
+/// Replaces the path of each type of `redlock-proto` by the path at the library's root.
+fn shorten_proto_paths(item: &str) -> String {
+    let mut parts = item.split("redlock_proto::");
+    let first = parts.next().unwrap().to_owned();
+    parts.fold(first, |item, rest| {
+        let name_at = rest.find(char::is_uppercase).unwrap_or(0);
+        format!("{item}redlock_quorum::{}", &rest[name_at..])
+    })
+}
+
+/// Rustdoc describes a type that is re-exported from another crate only as `pub use`. This replaces
+/// such a line by the items of the type in `redlock-proto`, as if the library defined it.
+fn inline_reexports(items: &mut BTreeSet<String>, proto: &BTreeSet<String>) {
+    let reexports = items.iter().filter(|item| item.starts_with("pub use "));
+    for reexport in reexports.cloned().collect::<Vec<_>>() {
+        let path = &reexport["pub use ".len()..];
+        let at_root = format!("redlock_quorum::{}", path.rsplit("::").next().unwrap());
+        let is_of_type = |item: &&String| {
+            let subject = item
+                .split(' ')
+                .find(|word| word.starts_with("redlock_quorum::"));
+            let rest = subject.and_then(|subject| subject.strip_prefix(&at_root));
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+        };
+        for item in proto.iter().filter(is_of_type) {
+            items.remove(&reexport);
+            // Trait implementations and methods are listed only once, at the root.
+            let is_listed_once = item.starts_with("impl") || item.contains(" fn ");
+            items.insert(item.replacen(&at_root, if is_listed_once { &at_root } else { path }, 1));
+        }
+    }
 }
 
 /// Whether an item is a variant or a field of a released type that is not `non_exhaustive`. A `match`, or an expression

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::RESOURCES;
 use crate::Redlock;
+use crate::Retry;
 use crate::error::{LockError, ReleaseError, Released};
 use crate::lock::{Guard, WriteGuard};
-use crate::protocol::Retry;
 use crate::types::Resource;
 
 /// The number of permits of each semaphore.

@@ -25,7 +25,7 @@ use super::tests::number_from_env;
 use super::traffic_oracle::RateOracle;
 use super::{CHECK_INTERVAL, ClockRateSpread, HEALTHY_ROUTE, RESOURCES, TrueTime, draw_clock};
 use crate::Redlock;
-use crate::protocol::Retry;
+use crate::Retry;
 use crate::types::Watched;
 
 const CLIENTS: usize = 2;

@@ -15,8 +15,8 @@ use super::safety_oracle::{Process, TrackedLock};
 use super::stalled_waiters::{self, Obstacle};
 use super::unrenewed_locks;
 use crate::Redlock;
+use crate::Retry;
 use crate::error::LockError;
-use crate::protocol::Retry;
 
 /// The maximum number of tasks per process that acquire locks.
 const WORKERS: usize = 2;

@@ -1,0 +1,75 @@
+//! The quorum rules that clients currently use. Monitoring applies them to the keys found on our
+//! nodes, to decide whether any client holds a lock.
+
+use super::super::votes::quorum::ListQuorum;
+use super::membership::Membership;
+use crate::types::NodeId;
+use crate::{NodeSet, Quorum};
+
+/// The quorum rules under which clients may hold locks, one for each voter set in use.
+///
+/// Clients may use different voter sets at the same time. Our client may know only some of the
+/// nodes in another client's set.
+#[derive(Clone, Debug)]
+pub struct ActiveQuorums(Vec<(ListQuorum, ForeignNodeCount)>);
+
+/// The number of nodes in a voter set that are not among our configured nodes.
+type ForeignNodeCount = usize;
+
+impl ActiveQuorums {
+    /// Builds the rules from our own configuration. During a membership change, other clients may
+    /// use only the current or only the next voter set, so a quorum of either set holds a lock.
+    pub fn from_own_quorum(quorum: Quorum) -> Self {
+        Self(quorum.lists().map(|ours| (ours, 0)).collect())
+    }
+
+    /// Builds the rules from the memberships that clients have announced. `ids` are the ids of our
+    /// nodes. Returns `None` if `memberships` is empty.
+    pub(crate) fn from_memberships<'a>(
+        memberships: impl Iterator<Item = &'a Membership>,
+        ids: &[&str],
+    ) -> Option<Self> {
+        let lists = memberships.flat_map(Membership::voter_sets).map(|list| {
+            let ours = ids.iter().enumerate().filter(|(_, id)| list.contains(id));
+            let ours: NodeSet = ours.map(|(node, _)| NodeId(node)).collect();
+            // Saturate, because `ours` can outnumber the voter set: two of our nodes briefly have
+            // the same id when a server moves from one name to another.
+            let strangers = list.node_count().saturating_sub(ours.len());
+            (
+                ListQuorum::from_known_nodes(ours, list.quorum_size),
+                strangers,
+            )
+        });
+        let lists: Vec<_> = lists.collect();
+        (!lists.is_empty()).then_some(Self(lists))
+    }
+
+    /// Whether a lock is held, given that its key exists on `nodes`.
+    pub fn is_held_on(&self, nodes: NodeSet) -> bool {
+        self.remaining_hold_time(|node| nodes.contains(node).then_some(()))
+            .is_some()
+    }
+
+    /// Whether a lock may be held, given that its key exists or may exist on `nodes`. Every node
+    /// outside of our configuration is assumed to have the key.
+    pub fn may_be_held_on(&self, nodes: NodeSet) -> bool {
+        self.0
+            .iter()
+            .any(|(ours, strangers)| ours.missing_votes(nodes) <= *strangers)
+    }
+
+    /// Returns how much longer a lock is held, given the remaining lifetime `left` of its key on
+    /// each node. Returns `None` if the lock is not held.
+    pub fn remaining_hold_time<T: Copy + Default + Ord>(
+        &self,
+        left: impl Fn(NodeId) -> Option<T>,
+    ) -> Option<T> {
+        self.0
+            .iter()
+            .filter_map(|(ours, _)| ours.highest_reached_by_quorum(&left))
+            .max()
+    }
+}
+
+#[cfg(test)]
+mod tests;

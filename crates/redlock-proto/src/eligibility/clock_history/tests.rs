@@ -1,0 +1,163 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::types::{NodeId, Ttl};
+use crate::{ClockJumps, Quorum};
+
+/// For all tests.
+impl ClockReading {
+    /// A reading that took no time.
+    pub(crate) fn at(at: Moment, clock: u64) -> Self {
+        Self {
+            sent: at,
+            received: at,
+            clock,
+        }
+    }
+}
+
+fn rule() -> DriftAllowance {
+    DriftAllowance::new(Drift::USUAL)
+}
+
+fn ms(ms: u64) -> Moment {
+    Moment::from_nanos(ms * 1_000_000)
+}
+
+/// What the node's clock says, in microseconds, which is at 500 s when ours is at 0.
+fn clock(ms: u64) -> u64 {
+    (500_000 + ms) * 1000
+}
+
+/// A reading at a moment of our clock, of a clock that is this far ahead of where it began.
+fn reading(at: u64, ahead: u64) -> ClockReading {
+    ClockReading::at(ms(at), clock(at + ahead))
+}
+
+/// What the clock has gained, in milliseconds.
+fn gained(rule: DriftAllowance, readings: &[(u64, u64)]) -> u128 {
+    let mut history = ClockHistory::default();
+    let readings = readings.iter().map(|(at, ahead)| reading(*at, *ahead));
+    let gained: Duration = readings
+        .map(|reading| history.handle_reading(reading, rule))
+        .sum();
+    // Clocks are read to a microsecond.
+    (gained.as_micros() + 500) / 1000
+}
+
+#[test]
+fn a_gain_is_what_two_clocks_may_not_run_apart() {
+    for (readings, expected) in [
+        (&[(1_000, 0), (2_000, 32)][..], 22),
+        (&[(1_000, 0), (2_000, 30_000)], 29_990),
+        // Two clocks may run apart by that in a second.
+        (&[(1_000, 0), (2_000, 12)], 0),
+        // Set back: leases live longer. And set right again.
+        (&[(1_000, 5_000), (2_000, 0)], 0),
+        (&[(1_000, 5_000), (2_000, 0), (2_100, 5_000)], 4_999),
+        // Once.
+        (&[(1_000, 0), (1_500, 32), (2_000, 32)], 27),
+    ] {
+        assert_eq!(gained(rule(), readings), expected, "{readings:?}");
+    }
+    // A client that allows more drift notices the same gains.
+    let lax = Drift {
+        factor: 0.09,
+        ..Drift::USUAL
+    };
+    let readings = [(1_000, 0), (11_000, 800)];
+    assert_eq!(gained(DriftAllowance::new(lax), &readings), 700);
+}
+
+#[test]
+fn the_rate_of_a_clock_is_told_within_what_the_round_trips_hide() {
+    let lasting = |sent, received, then| ClockReading {
+        sent: ms(sent),
+        received: ms(received),
+        clock: clock(then),
+    };
+    // The clock advances by 1010 ms, and ours by something from 990 to 1010 ms.
+    let earlier = lasting(1_000, 1_010, 1_000);
+    let later = lasting(2_000, 2_010, 2_010);
+    let (least, most) = later.rate_since(earlier).unwrap();
+    assert!((-1.0..=0.0).contains(&least), "{least}");
+    assert!((20_202.0..20_204.0).contains(&most), "{most}");
+    // A clock that was set back.
+    let (least, most) = lasting(3_000, 3_010, 0).rate_since(earlier).unwrap();
+    assert!(least < most && most < -1_000_000.0, "{least} {most}");
+    // These began before the other ended.
+    for overlapping in [earlier, lasting(1_005, 1_015, 1_005)] {
+        assert_eq!(overlapping.rate_since(earlier), None);
+    }
+}
+
+#[test]
+fn small_steps_add_up() {
+    let of_percent = |percent, count| {
+        let readings: Vec<_> = (0..count).map(|i| (1_000 + 100 * i, percent * i)).collect();
+        gained(rule(), &readings)
+    };
+    // Each is less than 3 ms, which two clocks may run apart between two readings; 18 ms in 0.9 s
+    // are not.
+    assert_eq!(of_percent(2, 2), 0);
+    assert!((7..=9).contains(&of_percent(2, 10)));
+    // A hundredth of 20 s.
+    assert!((197..=199).contains(&of_percent(2, 200)));
+    assert_eq!(of_percent(1, 200), 0, "within the drift");
+}
+
+proptest! {
+    /// A clock within the drift never costs a vote, however long round trips take and whenever it
+    /// is read.
+    #[test]
+    fn a_clock_within_the_drift_keeps_its_vote(
+        rate in -0.01f64..=0.01,
+        readings in prop::collection::vec((1u64..2_000, 0u64..300, 0.0f64..=1.0), 1..100),
+    ) {
+        let mut history = ClockHistory::default();
+        let mut now = 1_000;
+        for (pause, round_trip, share) in readings {
+            let sent = now + pause;
+            now = sent + round_trip;
+            let at = sent as f64 + round_trip as f64 * share;
+            let clock = (500_000.0 + at * (1.0 + rate)) * 1000.0;
+            let reading = ClockReading { sent: ms(sent), received: ms(now), clock: clock as u64 };
+            prop_assert_eq!(history.handle_reading(reading, rule()), Duration::ZERO);
+        }
+    }
+
+    /// Whenever a node is read, and whatever its clock does: a key that was set at one reading may
+    /// be gone at a later one. Then its lease has ended, and another's grant counts no earlier than
+    /// a lease ends that did not notice.
+    #[test]
+    fn no_grant_counts_while_a_lease_is_alive_whose_key_is_gone(
+        steps in prop::collection::vec((1u64..1_500, 0u64..100, 0u64..60), 2..100),
+        ttl in 100u64..20_000,
+    ) {
+        let node = NodeId(0);
+        // The clocks of the other two run well.
+        let mut jumps = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
+        let drift = Drift::USUAL.for_ttl(Ttl::from_millis(ttl));
+        let (mut history, mut now, mut ahead, mut granted) = (ClockHistory::default(), 1_000, 0, Vec::new());
+        for (pause, step, every) in steps {
+            now += pause;
+            // Most steps are none.
+            ahead += if every == 0 { step * 100 } else { 0 };
+            let reading = reading(now, ahead);
+            let jump = history.handle_reading(reading, rule());
+            if !jump.is_zero() {
+                jumps.record_jump(node, reading, jump);
+            }
+            for (sent, then) in &granted {
+                let is_gone = now + ahead >= sent + then + ttl;
+                let deadline = ms(sent + ttl).saturating_sub(drift);
+                // 1 ms for our rounding here.
+                let noticed = deadline.saturating_sub(jumps.max_jump_since(node, ms(*sent))) <= ms(now + 1);
+                prop_assert!(!is_gone || noticed, "{ttl} ms at {now}: {granted:?}");
+                let from = jumps.grant_delay(node, ms(now)).map_or(ms(now), |delay| delay.counts_from);
+                prop_assert!(!is_gone || deadline <= from + Duration::from_millis(1), "{ttl} ms at {now}: {granted:?}");
+            }
+            granted.push((now, ahead));
+        }
+    }
+}

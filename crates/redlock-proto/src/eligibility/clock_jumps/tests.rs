@@ -1,0 +1,113 @@
+use super::*;
+use crate::QuorumSize;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn at(second: u64) -> Moment {
+    Moment::from_nanos(second * 1_000_000_000)
+}
+
+fn read(jumps: &mut ClockJumps, node: usize, second: u64, by: u64) -> bool {
+    let reading = ClockReading {
+        sent: at(second),
+        received: at(second),
+        clock: 0,
+    };
+    jumps.record_jump(NodeId(node), reading, SECOND * u32::try_from(by).unwrap())
+}
+
+fn empty_log(nodes: usize) -> ClockJumps {
+    ClockJumps::new(
+        Quorum::new(nodes, QuorumSize::Majority).unwrap(),
+        Duration::ZERO,
+        SECOND * 20,
+    )
+}
+
+/// For how many seconds grants of the node at 12 s are delayed, and until when grants are.
+fn delay(jumps: &ClockJumps, node: usize) -> Option<(Duration, Moment)> {
+    jumps
+        .grant_delay(NodeId(node), at(12))
+        .map(|delay| (at(12).until(delay.counts_from), delay.ends_at))
+}
+
+#[test]
+fn a_standstill_of_our_own_clock_is_over_soon() {
+    let mut jumps = empty_log(3);
+    assert!(read(&mut jumps, 0, 10, 3), "all are to be read");
+    assert_eq!(
+        delay(&jumps, 0),
+        Some((SECOND * 3, at(30))),
+        "its clock may have been put ahead"
+    );
+    assert!(
+        read(&mut jumps, 1, 10, 3),
+        "and again: one that was read in between may have gained since"
+    );
+    // Node 2 is down.
+    assert_eq!(delay(&jumps, 0), Some((SECOND * 3, at(16))));
+    assert_eq!(jumps.grant_delay(NodeId(0), at(16)), None);
+    assert_eq!(delay(&jumps, 2), None);
+}
+
+/// The bug: the lease of a client whose machine had stood still seemed to go on where one node did
+/// not answer, and another one had renewed it.
+#[test]
+fn a_standstill_of_our_own_clock_concerns_nodes_that_do_not_answer() {
+    let mut jumps = empty_log(3);
+    read(&mut jumps, 0, 10, 3);
+    let since =
+        |jumps: &ClockJumps| [0, 1, 2].map(|node| jumps.max_jump_since(NodeId(node), at(5)));
+    assert_eq!(since(&jumps), [SECOND * 3, Duration::ZERO, Duration::ZERO]);
+    read(&mut jumps, 1, 10, 4);
+    assert_eq!(since(&jumps), [SECOND * 3, SECOND * 4, SECOND * 3]);
+    assert_eq!(jumps.max_jump_since(NodeId(2), at(11)), Duration::ZERO);
+}
+
+/// The bug: the answer was on its way for long, and a lease ended as much too late.
+#[test]
+fn a_lease_ends_earlier_by_what_a_reading_may_hide() {
+    let mut jumps = empty_log(1);
+    let reading = ClockReading {
+        sent: at(10),
+        received: at(12),
+        clock: 0,
+    };
+    jumps.record_jump(NodeId(0), reading, SECOND * 3);
+    assert_eq!(jumps.max_jump_since(NodeId(0), at(5)), SECOND * 5);
+    assert_eq!(jumps.max_jump_since(NodeId(0), at(13)), Duration::ZERO);
+}
+
+/// The bug: the first gain was forgotten with the second one. The lease then went on for longer
+/// than its keys, and another client had the lock.
+#[test]
+fn a_long_lease_ends_earlier_by_all_gains_since_it_was_taken() {
+    let mut jumps = empty_log(1);
+    for second in [10, 100, 200, 2_000] {
+        read(&mut jumps, 0, second, 3);
+    }
+    for (taken, gained) in [(5, 12), (250, 3), (2_100, 0)] {
+        assert_eq!(
+            jumps.max_jump_since(NodeId(0), at(taken)),
+            SECOND * gained,
+            "{taken}"
+        );
+    }
+    read(&mut jumps, 0, 200_000, 3);
+    assert_eq!(jumps.jumps.len(), 1, "no lease is as old");
+}
+
+#[test]
+fn a_clock_that_was_put_ahead_alone_is_heeded_until_earlier_leases_are_over() {
+    let mut jumps = empty_log(5);
+    for node in 0..5 {
+        read(&mut jumps, node, 10, if node < 2 { 9 } else { 1 });
+    }
+    assert_eq!(delay(&jumps, 1), Some((SECOND * 8, at(30))));
+    assert_eq!(
+        jumps.grant_delay(NodeId(1), at(17)).unwrap().counts_from,
+        at(25),
+        "by what it gained alone"
+    );
+    assert_eq!(jumps.grant_delay(NodeId(2), at(17)), None);
+}

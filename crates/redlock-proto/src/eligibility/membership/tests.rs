@@ -1,0 +1,563 @@
+use super::*;
+use crate::eligibility::node_record::KnownPeer;
+use crate::types::Moment;
+use crate::{ClockReading, NodeView};
+
+impl From<&str> for Membership {
+    fn from(text: &str) -> Self {
+        Self::parse(text).unwrap_or_default()
+    }
+}
+
+const OLD: &str = "2 of a b c";
+const NEW: &str = "2 of c d e";
+const BOTH: &str = "2 of a b c > 2 of c d e";
+const BACK: &str = "2 of c d e > 2 of a b c";
+/// A client of both lists that has not met `a`.
+const PARTLY: &str = "2 of b c ~ > 2 of c d e";
+
+/// How long after their last announcement clients may hold leases, in seconds: leases of 20 s with
+/// a tenth of drift and 2 s, and two and a half observation intervals of 2.5 s.
+const LATELY: u64 = 22 + 2 + 6;
+
+#[test]
+fn quorums_of_two_lists_meet_or_not() {
+    for (one, other, expected) in [
+        (OLD, OLD, true),
+        (OLD, NEW, false),
+        (OLD, "2 of a b d", false),
+        (OLD, "3 of a b c d", true),
+        (OLD, "3 of a b c d e", false),
+        ("3 of a b c", "3 of a b c d e", true),
+        (OLD, "3 of c d e", false),
+        (BOTH, OLD, true),
+        (BOTH, NEW, true),
+        (BOTH, "2 of c d f", false),
+        (BOTH, "2 of c d e > 2 of e f g", true),
+        // Only the nodes that are met have votes.
+        ("2 of b c ~", "2 of b c d", true),
+        ("2 of a b ~", "2 of b c d", false),
+        ("", OLD, false),
+    ] {
+        let [one, other] = [one, other].map(Membership::from);
+        assert_eq!(one.intersects(&other), expected, "{one}, {other}");
+        assert_eq!(other.intersects(&one), expected, "{other}, {one}");
+    }
+}
+
+#[test]
+fn a_list_is_the_beginning_of_one_with_more_nodes_met() {
+    for (list, longer, expected) in [
+        ("2 of a b ~", OLD, true),
+        (OLD, OLD, false),
+        ("2 of a b ~", "3 of a b c d e", false),
+        ("2 of a b ~", BOTH, false),
+        ("2 of a b ~ > 2 of d e ~", BOTH, true),
+    ] {
+        let is_beginning = Membership::from(list).is_incomplete_form_of(&longer.into());
+        assert_eq!(is_beginning, expected, "{list}, {longer}");
+    }
+}
+
+/// A record in the hands of clients that announce lists to its node, and the node's clock. An
+/// announcement takes two seconds.
+struct Node {
+    record: NodeRecord,
+    now: u64,
+}
+
+impl Node {
+    fn new() -> Self {
+        let record = NodeRecord::after_observation(None, &Observation::of_durable(0));
+        Self { record, now: 0 }
+    }
+
+    fn later(&self, seconds: u64) -> Self {
+        Self {
+            record: self.record.clone(),
+            now: self.now + seconds * 1_000_000,
+        }
+    }
+
+    /// `left` is the list that the client had before. `is_present_closed`: it knows that a quorum
+    /// of the present list is closed.
+    fn announced(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
+        let mut node = self.later(2);
+        let observation = Observation {
+            membership: list.into(),
+            previous_membership: left.into(),
+            is_present_closed,
+            ..Observation::of_durable(node.now)
+        };
+        node.record = NodeRecord::after_observation(Some(&self.record), &observation);
+        node
+    }
+
+    fn told(&self, list: &str) -> Self {
+        self.announced(list, "", false)
+    }
+
+    fn told_closed(&self, list: &str) -> Self {
+        self.announced(list, "", true)
+    }
+
+    /// Clients announce the list all the time.
+    fn used(&self, list: &str, seconds: u64) -> Self {
+        (0..seconds / 2).fold(self.later(0), |node, _| node.told(list))
+    }
+
+    /// Clients make this change, from its beginning to its end.
+    fn changed(&self, change: &str) -> Self {
+        self.used(change, 40).told_closed(change)
+    }
+
+    fn progress(&self, list: &str) -> Option<ChangeProgress> {
+        let used = self.record.memberships.get(&Membership::from(list));
+        used.map(|used| used.progress)
+    }
+
+    fn bar(&self, list: &str) -> Option<MembershipRefusal> {
+        membership_refusal(&list.into(), &self.record, self.now)
+    }
+
+    /// Which clients have votes: those of the old list, of both, and of the new list.
+    fn votes(&self) -> String {
+        let clients = [("old", OLD), ("both", BOTH), ("new", NEW)];
+        let votes = clients
+            .into_iter()
+            .filter(|(_, list)| self.bar(list).is_none());
+        let votes: Vec<_> = votes.map(|(client, _)| client).collect();
+        votes.join(" ")
+    }
+}
+
+#[test]
+fn a_change_goes_on_when_the_clients_of_the_list_before_are_gone() {
+    let node = Node::new().used(OLD, 10);
+    assert_eq!(node.votes(), "old both new", "it knows of no change");
+    let node = node.told(BOTH).told(OLD);
+    assert_eq!(node.votes(), "old both");
+    let node = node.used(BOTH, LATELY);
+    assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun));
+    let node = node.told(BOTH);
+    assert_eq!(node.progress(BOTH), Some(ChangeProgress::Closed));
+    assert_eq!(node.votes(), "both");
+    let node = node.told_closed(BOTH);
+    assert_eq!(node.progress(BOTH), Some(ChangeProgress::Done));
+    assert_eq!(node.votes(), "both new");
+    // A client of the old list comes back late.
+    assert_eq!(node.later(500).told(OLD).told(BOTH).votes(), "both new");
+}
+
+/// The bug: clients of the next list alone had votes, because each quorum of the present one had
+/// one of their nodes, until its clients met the node that had been down.
+#[test]
+fn a_node_that_comes_back_brings_nobody_together_who_is_apart() {
+    let votes = |node: &Node, lists: &[&str]| {
+        let votes = lists.iter().map(|list| node.bar(list).is_none());
+        votes.collect::<Vec<_>>()
+    };
+    let change = "3 of a b c e ~ > 2 of c e ~";
+    let lists = [
+        "3 of a b c d e",
+        "3 of a b c e ~",
+        "3 of a b d ~ ~",
+        "2 of c e ~",
+        "2 of c d e",
+    ];
+    let node = Node::new().told(change);
+    assert_eq!(votes(&node, &lists), [true, true, false, false, false]);
+    // A client that has met other nodes is not known as one of the present list. When the change is
+    // not used, it has votes.
+    let unused = node.later(LATELY + 2);
+    assert_eq!(votes(&unused, &lists), [true, true, true, false, false]);
+    let closed = node.used(change, LATELY + 2);
+    assert_eq!(votes(&closed, &lists), [false; 5]);
+    let done = closed.told_closed(change);
+    assert_eq!(votes(&done, &lists), [false, false, false, true, true]);
+
+    // A node that cannot be reached is replaced.
+    let replaced = Node::new().told("2 of a b ~ > 2 of a b d");
+    let lists = [OLD, "2 of a b ~", "2 of a b d", "2 of a d ~"];
+    assert_eq!(votes(&replaced, &lists), [true, true, false, false]);
+}
+
+/// The node may have been wiped, and its record does not show the clients of the list before.
+#[test]
+fn a_change_that_the_node_has_known_for_a_short_time_only_does_not_go_on() {
+    let node = Node::new().told(BOTH).used(BOTH, LATELY);
+    assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun));
+    let node = node.told(BOTH);
+    assert_eq!(node.progress(BOTH), Some(ChangeProgress::Closed));
+}
+
+#[test]
+fn clients_that_change_to_another_list_hinder_the_change() {
+    for other in ["2 of c d f", "2 of a b c > 2 of c d f", BACK, "2 of a b ~"] {
+        let node = Node::new().told(other).used(BOTH, LATELY);
+        let node = node.told(other).told(BOTH);
+        assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun), "{other}");
+    }
+}
+
+#[test]
+fn a_change_that_was_given_up_leaves_the_old_list_alone() {
+    let node = Node::new().used(BOTH, 10);
+    // Another server is one of its nodes.
+    assert_eq!(
+        node.bar("2 of a b x"),
+        Some(MembershipRefusal::ChangeNotDone)
+    );
+    let node = node.later(1000);
+    assert_eq!(node.bar("2 of a b x"), None);
+    assert_eq!(node.votes(), "old both");
+}
+
+#[test]
+fn a_change_back_is_a_change_in_the_other_direction() {
+    let done = Node::new().changed(BOTH).later(150);
+    assert_eq!(done.votes(), "both new");
+    let back = done.told(BACK);
+    assert_eq!(back.votes(), "both new");
+    let back = back.used(BACK, 40);
+    assert_eq!(back.progress(BACK), Some(ChangeProgress::Closed));
+    assert_eq!(back.votes(), "both");
+    let back = back.told_closed(BACK);
+    assert_eq!(back.progress(BOTH), None);
+    assert_eq!(back.votes(), "old both");
+}
+
+/// The bug: a node that had closed the list to change back from, and was down when the change back
+/// was done, let clients of that list vote as soon as the next change to it began. Together with a
+/// node that was down before, they had a quorum beside clients of the list in use.
+#[test]
+fn nobody_comes_too_early_after_a_change_back_that_nodes_have_missed() {
+    let quorum = |are_so: [bool; 3]| are_so.into_iter().filter(|is_so| *is_so).count() >= 2;
+    let mut in_use = 0;
+    // The node that is down while the change back begins, while it is closed, and while it is done;
+    // 5 is none.
+    for [begun, closed, done] in (0..6 * 6 * 6).map(|i| [i / 36, i / 6 % 6, i % 6]) {
+        let mut nodes = [(); 5].map(|()| Node::new().changed(BOTH).later(150));
+        for down in iter::repeat_n(begun, 16).chain([closed, done, done]) {
+            let is_closed = |i: usize| nodes[i].progress(BACK) >= Some(ChangeProgress::Closed);
+            let is_closed = quorum([2, 3, 4].map(is_closed));
+            for (i, node) in nodes.iter_mut().enumerate() {
+                *node = if i == down {
+                    node.later(2)
+                } else {
+                    node.announced(BACK, "", is_closed)
+                };
+            }
+        }
+        nodes = nodes.map(|node| node.later(150));
+        for _ in 0..2 {
+            let old = quorum([0, 1, 2].map(|i| nodes[i].bar(OLD).is_none()));
+            let new = quorum([2, 3, 4].map(|i| nodes[i].bar(NEW).is_none()));
+            assert!(!old || !new, "{begun} {closed} {done}");
+            in_use += usize::from(old);
+            nodes = nodes.map(|node| node.told(BOTH));
+        }
+    }
+    assert!(in_use > 0, "the old list is in use again");
+}
+
+/// The bug: a client that was cut off during a change back went on with the former change by what
+/// it had seen before.
+#[test]
+fn a_node_that_we_have_lost_does_not_count_as_closed() {
+    let closed = Node::new().used(BOTH, 40);
+    let reading = ClockReading::at(Moment::from_nanos(0), closed.now);
+    let mut view = NodeView::new(closed.record, reading, BOTH);
+    assert!(view.is_change_closed(&BOTH.into()) && !view.is_change_closed(&BACK.into()));
+    view.is_up = false;
+    assert!(!view.is_change_closed(&BOTH.into()));
+}
+
+/// The bug: a client of the first change that came late removed the second one from the record.
+#[test]
+fn one_change_after_the_other() {
+    let next = "2 of c d e > 2 of e f g";
+    let second = Node::new().changed(BOTH).told(next);
+    assert_eq!(second.votes(), "both new", "they meet the others");
+    let second = second.changed(next);
+    assert_eq!(second.bar("2 of e f g"), None);
+    for node in [second.later(0), second.later(400).told(BOTH)] {
+        assert_eq!(node.progress(next), Some(ChangeProgress::Done));
+        assert_eq!(node.votes(), "");
+    }
+}
+
+/// The bug: the same change began anew for a client that had met fewer nodes, and excluded the
+/// clients of the next list.
+#[test]
+fn a_client_that_has_met_fewer_nodes_does_not_begin_the_change_anew() {
+    for (node, progress) in [
+        (Node::new().used(BOTH, 40), ChangeProgress::Closed),
+        (Node::new().changed(BOTH).told(NEW), ChangeProgress::Done),
+    ] {
+        let met = node.told(PARTLY);
+        assert_eq!(met.progress(PARTLY), Some(progress));
+        assert_eq!(met.votes(), node.votes());
+    }
+}
+
+/// The bug: the change began anew when a client of both lists met the node that had been down, and
+/// a client of the old list that had come too late had votes again.
+#[test]
+fn a_client_that_meets_the_last_node_does_not_begin_the_change_anew() {
+    let done = Node::new().changed(PARTLY).told(NEW);
+    let late = done.later(450).told(OLD).told(NEW);
+    assert_eq!(late.votes(), "both new");
+    let met = late.told(BOTH);
+    assert_eq!(met.progress(PARTLY), None);
+    assert_eq!(met.votes(), "both new");
+}
+
+/// The bug: a change to the list in use that was given up counted as done.
+#[test]
+fn a_late_client_that_has_not_met_all_nodes_ends_no_change_that_was_given_up() {
+    let done = Node::new().changed(BOTH).used(NEW, 150);
+    let given_up = done.used("2 of c d e > 2 of d e f", 6).used(NEW, 90);
+    let late = given_up.told("2 of a b c > 2 of d e ~").told(BOTH);
+    assert_eq!(late.used(NEW, 300).votes(), "both new");
+}
+
+/// The bug: a change that had been made under another id of a node counted as done when it was made
+/// again, and the change back excluded the clients of the next list for good.
+#[test]
+fn a_change_that_is_made_again_with_another_node_closes_the_change_back() {
+    let former = Node::new().changed("2 of b c x > 2 of c d e");
+    let back = former.later(150).changed(BACK);
+    let again = back.later(150).changed(PARTLY).changed(BOTH);
+    assert_eq!(again.votes(), "both new");
+}
+
+/// The bug: whether a list had been given up depended on the order of the names of changes.
+#[test]
+fn a_late_client_of_a_former_change_leaves_the_newest_list_alone() {
+    let first = "2 of x y z > 2 of e f x";
+    let newest = Node::new()
+        .changed(first)
+        .changed("2 of e f x > 2 of c d e");
+    let given_up = newest.later(100).used("2 of c d e > 2 of e f x", 12);
+    let late = given_up.used(NEW, 290).told(first);
+    assert_eq!(late.used(NEW, 200).bar(NEW), None);
+}
+
+/// `a` has taken the place of `x` since the first change, and the list with `a` is in use.
+#[test]
+fn a_change_that_only_looks_like_a_former_one_begins_anew() {
+    let done = Node::new().changed("2 of b c x > 2 of c d e").later(150);
+    for back in [done.changed(BACK), done] {
+        let change = back.later(50).used(OLD, 12).told(PARTLY);
+        assert_eq!(change.votes(), "old both");
+        assert_eq!(change.told(BOTH).votes(), "old both");
+    }
+}
+
+/// The bug: the change under the other id excluded all clients but those of the old list for ever,
+/// because nobody could end it.
+#[test]
+fn a_change_under_another_id_of_a_node_ends_with_the_change_that_follows() {
+    let other = "2 of a b x > 2 of c d e";
+    let unseen = "2 of a ~ ~ > 2 of d e ~";
+    for (before, left, late) in [
+        (other, other, Some(MembershipRefusal::Retired)),
+        (other, "", Some(MembershipRefusal::Retired)),
+        (unseen, "", None),
+    ] {
+        let node = Node::new().used(before, 10).announced(BOTH, left, false);
+        let node = node.changed(BOTH);
+        assert_eq!(node.votes(), "both new", "{before}");
+        let node = node.later(150);
+        assert_eq!(node.bar("2 of a b x"), late, "{before}");
+        assert_eq!(node.changed(BACK).votes(), "old both", "{before}");
+    }
+    let in_use = Node::new().used(BOTH, 40).told(other).told_closed(BOTH);
+    assert_eq!(in_use.votes(), "", "clients of the other list may be left");
+}
+
+/// `d` takes the place of `c` long after the change.
+#[test]
+fn a_change_that_is_done_does_not_hinder_that_a_server_is_replaced() {
+    let done = Node::new().changed(BOTH).later(500);
+    for list in ["2 of c d f", "2 of c d ~", "2 of c d f > 2 of f g h"] {
+        assert_eq!(done.bar(list), None, "{list}");
+    }
+}
+
+/// Another server has taken the place of `x` before clients change back.
+#[test]
+fn a_change_back_to_a_list_with_another_server_forgets_the_first_change() {
+    let done = Node::new().changed("3 of a b c x > 3 of c d e f");
+    let back = done.later(150).changed("3 of c d e f > 3 of a b c y");
+    assert_eq!(back.bar("3 of a b c y"), None);
+}
+
+impl Node {
+    /// The node `b`, to which clients have announced the complete list with all its nodes.
+    fn of_list(list: &str) -> Self {
+        let mut node = Self::new();
+        node.record.id = "b".to_owned();
+        node.introduced(list)
+    }
+
+    /// A client announces the list, and that it has met the nodes on it.
+    fn introduced(&self, list: &str) -> Self {
+        let mut node = self.told(list);
+        let met = KnownPeer {
+            first_announced: node.now,
+            version: node.record.version(),
+        };
+        for id in Membership::from(list).present.members.iter() {
+            node.record.peers.entry(id.clone()).or_insert(met.clone());
+        }
+        node
+    }
+}
+
+/// Dead nodes are replaced, and later a node restarts as `x`. The bug: its new id matched the
+/// placeholder of a dead node, so that the next list counted as the former one for good.
+#[test]
+fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
+    let five = "3 of a b c d e";
+    for (former, change, restarted) in [
+        (OLD, "2 of a b ~ > 2 of a b d", "2 of a b x"),
+        (five, "3 of a b c ~ ~ > 2 of a b c", "2 of b c x"),
+        (five, "3 of a b c ~ ~ > 3 of a b c f g", "3 of a b c f x"),
+    ] {
+        let done = Node::of_list(former).changed(change).later(100);
+        // A late client of the former list may come first.
+        for node in [done.introduced(former), done] {
+            let node = node.introduced(restarted).later(100).told(restarted);
+            assert_eq!(node.bar(restarted), None, "{change}");
+            assert_eq!(
+                node.bar(former),
+                Some(MembershipRefusal::Retired),
+                "{change}"
+            );
+        }
+    }
+}
+
+/// `c` dies, and `a` restarts as `y` before the change. The record cannot tell which of the two is
+/// dead.
+#[test]
+fn each_node_that_may_be_the_dead_one_stays_excluded() {
+    let done = Node::of_list(OLD).changed("2 of b y ~ > 2 of b d y");
+    let node = done.later(100).introduced("2 of b x y");
+    assert_eq!(node.bar("2 of b x y"), None);
+    assert_eq!(node.bar("2 of b c y"), Some(MembershipRefusal::Retired));
+}
+
+/// A released client has announced the list with the restarted node, and was refused.
+#[test]
+fn a_list_from_after_the_change_does_not_name_its_dead_node() {
+    let change = "2 of a b ~ > 2 of a b d";
+    let mut node = Node::of_list(OLD).changed(change).later(100);
+    let recorded = node.record.memberships.clone();
+    node = node.introduced("2 of a b x");
+    node.record
+        .memberships
+        .retain(|list, _| list.next.is_none());
+    node.record.memberships.extend(recorded);
+    assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
+    let node = node.told("2 of a b x");
+    assert_eq!(node.bar("2 of a b x"), None);
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+}
+
+#[test]
+fn a_node_that_never_knew_the_dead_one_needs_the_record_of_another() {
+    let change = "2 of a b ~ > 2 of a b d";
+    let node = Node::new().changed(change).later(100).told("2 of a b x");
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
+    let observation = Observation {
+        membership: "2 of a b x".into(),
+        peer_records: vec![Node::of_list(OLD).changed(change).record.into()],
+        ..Observation::of_durable(node.now)
+    };
+    let record = NodeRecord::after_observation(Some(&node.record), &observation);
+    let node = Node { record, ..node };
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.bar("2 of a b x"), None);
+}
+
+fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
+    let records: Vec<_> = nodes.iter().map(|node| (&node.record, node.now)).collect();
+    find_excluding_superset(&list.into(), &records).is_some()
+}
+
+#[test]
+fn a_new_list_is_kept_out_that_is_a_part_of_another_and_would_miss_it() {
+    let five = "3 of a b c d e";
+    for (theirs, ours, expected) in [
+        (OLD, "1 of a", true),
+        ("2 of a b ~", "1 of a", true),
+        (five, OLD, true),
+        // Their quorums meet.
+        (OLD, "2 of a b", false),
+        ("3 of a b c", "1 of a", false),
+        // Other nodes, or nodes that may be others.
+        (OLD, "2 of a d e", false),
+        (five, "2 of a b x", false),
+        (five, "2 of a b ~", false),
+        (OLD, "2 of a b ~", false),
+        ("1 of a", OLD, false),
+        (OLD, "2 of a b c > 1 of a", false),
+        (OLD, "", false),
+    ] {
+        let node = Node::new().told(theirs);
+        assert_eq!(is_kept_out(ours, &[&node]), expected, "{theirs}, {ours}");
+    }
+}
+
+/// The bug: one mistaken client with a longer list locked the others out for eight days.
+#[test]
+fn a_longer_list_keeps_a_part_out_only_while_it_is_in_use() {
+    let node = Node::new().told(OLD);
+    assert!(is_kept_out("1 of a", &[&node.later(LATELY)]));
+    assert!(!is_kept_out("1 of a", &[&node.later(LATELY + 1)]));
+}
+
+/// The bug: after `a` had restarted as `x`, the list in use counted as new, and as a part of a
+/// later one.
+#[test]
+fn the_list_that_was_in_use_first_has_priority() {
+    let five = "3 of b c d e x";
+    let part_first = Node::new().told(OLD).told(five);
+    assert!(!is_kept_out("2 of b c x", &[&part_first]));
+    let whole_first = Node::new().told(five).told(OLD);
+    assert!(is_kept_out("2 of b c x", &[&whole_first]));
+}
+
+/// After a restart the node meets a mistaken client first, and then one whose list is a minute old.
+#[test]
+fn a_node_in_quarantine_learns_the_age_of_a_list() {
+    for (since_restart, is_older) in [(2, true), (30, false)] {
+        let mut node = Node::new().later(since_restart).told("1 of a").later(1);
+        let observation = Observation {
+            membership: OLD.into(),
+            membership_age: Duration::from_secs(60),
+            ..Observation::of_durable(node.now)
+        };
+        node.record = NodeRecord::after_observation(Some(&node.record), &observation);
+        assert_eq!(is_kept_out("1 of a", &[&node]), is_older);
+    }
+}
+
+#[test]
+fn a_change_of_lists_leads_to_a_part() {
+    // `x` has been replaced by `c` before.
+    let three = Node::new().told("2 of a b x").told(OLD);
+    let one = three.changed("2 of a b c > 1 of a");
+    assert!(!is_kept_out("1 of a", &[&one]));
+    // A node of a list that was given up is free for others.
+    let moved = Node::new().told(OLD).changed(BOTH);
+    assert!(!is_kept_out("1 of a", &[&moved]));
+    // `c` was down during the change.
+    let missed = Node::new().told("3 of a b c d e");
+    let changed = missed.changed("3 of a b d e ~ > 2 of a b ~");
+    assert!(!is_kept_out(OLD, &[&changed, &changed, &missed]));
+}

@@ -1,0 +1,152 @@
+//! What the node records show about the memberships of other clients. Only warnings and monitoring
+//! use these views; they affect no vote.
+
+use std::time::Duration;
+
+use super::active_quorums::ActiveQuorums;
+use super::intervals::{micros_between, quarantine_length};
+use super::membership::{ChangeProgress, Membership, MembershipUsage};
+use super::quarantine::NodeView;
+use super::snapshot::Snapshot;
+use crate::types::NodeId;
+
+/// Whether other clients use one of our nodes with a different node list or a different quorum. The
+/// quorums of two different lists need not intersect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OtherClients {
+    /// The comparison is not possible yet, because this client has not reached all of its nodes, or
+    /// this node has not replied.
+    #[default]
+    Unknown,
+    /// Other clients use the same nodes and quorum.
+    Same,
+    /// Another client uses a different node list. The string has that list's quorum and node ids,
+    /// in the form `2 of ID ID ID`.
+    Different(String),
+}
+
+/// A node list that clients use with a node, as stored in that node's record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListInUse {
+    /// The quorum and the ids of the nodes, in the form `2 of ID ID ID`. A `~` stands for a node
+    /// that the clients had not reached. A change of lists has the form `2 of ID ID ID > 2 of ID ID
+    /// ID`, with the present list first and the next list second.
+    pub list: String,
+    /// Whether this client uses the list.
+    pub is_ours: bool,
+    /// How long clients have been using the list without a long pause.
+    pub begun: Duration,
+    /// How long ago a client last announced the list.
+    pub announced: Duration,
+    /// Whether clients that use the list may still hold valid leases.
+    pub may_hold_locks: bool,
+    /// Whether a client with this list could hold a lock at the same time as this client. That is
+    /// the case if the list is in use, and one of its quorums may share no node with one of ours.
+    pub misses_ours: bool,
+    /// Whether this list prevents clients with our list from getting votes. That happens when our
+    /// list is newer and has only some of this list's nodes. See
+    /// `NodeFailure::NodesLeftOut`. The field is also set for a
+    /// read-only client.
+    pub keeps_ours_out: bool,
+    /// Whether this client is changing its node list, and the change is waiting for the clients of
+    /// this list to stop.
+    pub hinders_ours: bool,
+    /// The progress of the change on this node, or `None` if the list is not a change of lists.
+    pub progress: Option<ChangeProgress>,
+}
+
+impl Snapshot {
+    /// Returns whether other clients use `node` with a different node list or quorum.
+    pub fn other_clients(&self, node: NodeId) -> OtherClients {
+        let (Some(view), Some(_)) = (&self.views[node.0], &self.admitted[node.0]) else {
+            return OtherClients::Unknown;
+        };
+        let ours = &view.announced_membership;
+        if ours.is_empty() || !ours.is_complete() {
+            return OtherClients::Unknown;
+        }
+        let clock = view.reading.clock;
+        let recent = quarantine_length(self.longest_announced_ttl(), 0.0);
+        let memberships = &view.record.memberships;
+        // Warn only the clients of the newer membership, not the clients that were there first.
+        let since = memberships
+            .get(ours)
+            .map_or(clock, |ours| ours.first_announced);
+        let different = memberships.iter().find(|(theirs, used)| {
+            theirs.contains(&view.record.id)
+                && !theirs.intersects(ours)
+                && theirs.is_complete()
+                && !used.was_left_by_client
+                && used.first_announced <= since
+                && used.is_in_use(clock, recent)
+        });
+        different.map_or(OtherClients::Same, |(theirs, _)| {
+            OtherClients::Different(theirs.to_string())
+        })
+    }
+
+    /// Whether the next observation of `node` will tell which memberships its other clients use,
+    /// and the last one has not.
+    pub fn is_other_clients_check_pending(&self, node: NodeId) -> bool {
+        !self.membership.is_empty()
+            && self.membership.is_complete()
+            && self.other_clients(node) == OtherClients::Unknown
+    }
+
+    /// Returns the memberships that were in the node's record at its last observation.
+    pub fn recorded_memberships(&self, node: NodeId) -> Vec<ListInUse> {
+        let Some(view) = &self.views[node.0] else {
+            return Vec::new();
+        };
+        let superset = self.excluding_superset(&self.membership, None);
+        let memberships = view.record.memberships.iter();
+        memberships
+            .map(|(list, used)| ListInUse {
+                keeps_ours_out: superset == Some(list),
+                ..describe_membership(list, *used, &self.membership, view)
+            })
+            .collect()
+    }
+
+    /// Returns the quorum rules under which clients may currently hold locks. Falls back to our own
+    /// rules if the records show no membership in use.
+    pub fn active_quorums(&self) -> ActiveQuorums {
+        let ids: Vec<_> = self.nodes().map(|node| self.record_id(node)).collect();
+        let in_use = self
+            .connected_views()
+            .flat_map(|(_, view)| view.record.memberships_in_use(view.reading.clock));
+        ActiveQuorums::from_memberships(in_use.map(|(membership, _)| membership), &ids)
+            .unwrap_or_else(|| ActiveQuorums::from_own_quorum(self.settings.quorum))
+    }
+}
+
+fn describe_membership(
+    list: &Membership,
+    used: MembershipUsage,
+    ours: &Membership,
+    view: &NodeView,
+) -> ListInUse {
+    let now = view.reading.clock;
+    let may_hold_locks = used.is_in_use(now, view.record.membership_in_use_period());
+    // Ignore a membership that lacks this node's id, because it is transient. A client announces
+    // one only until it learns the node's new id, for example after a `FLUSHALL`.
+    let is_used_here = list.contains(&view.record.id);
+    let may_miss_ours =
+        may_hold_locks && is_used_here && !used.was_left_by_client && !ours.is_empty();
+    ListInUse {
+        list: list.to_string(),
+        is_ours: list == ours,
+        begun: micros_between(used.first_announced, now),
+        announced: micros_between(used.last_announced, now),
+        may_hold_locks,
+        misses_ours: may_miss_ours && !list.intersects(ours),
+        keeps_ours_out: false,
+        hinders_ours: may_hold_locks && list.blocks_change(ours),
+        progress: list.next.is_some().then_some(used.progress),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,334 @@
+use std::collections::BTreeMap;
+
+use super::super::node_record::{AnnouncementTimes, KnownPeer};
+use super::*;
+use crate::observation_interval;
+
+/// For all tests.
+impl NodeView {
+    /// What a client knows that has announced `told` with this reading of the clock.
+    pub(crate) fn new(
+        record: NodeRecord,
+        reading: ClockReading,
+        told: impl Into<Membership>,
+    ) -> Self {
+        Self {
+            record: record.into(),
+            persistence: Persistence::Durable,
+            reading,
+            uptime: Duration::MAX,
+            is_up: true,
+            announced_membership: told.into(),
+            is_excluded: false,
+            replaced_at: None,
+        }
+    }
+}
+
+/// The guard of a client with leases of 20 s.
+const GUARD: RestartGuard = RestartGuard {
+    guarding: GuardMode::On,
+    clock_drift_factor: 0.1,
+    eviction: Eviction::Refused,
+    max_ttl: Ttl::from_millis(20_000),
+    all_nodes_local: true,
+};
+
+fn at(seconds: u64) -> Moment {
+    Moment::from_nanos(seconds * 1_000_000_000)
+}
+
+/// What the nodes' clocks say at this time of ours: they are ahead by 500 s.
+fn clock(seconds: u64) -> u64 {
+    (seconds + 500) * 1_000_000
+}
+
+fn used(first: u64, last: u64) -> MembershipUsage {
+    MembershipUsage {
+        first_announced: clock(first),
+        last_announced: clock(last),
+        was_left_by_client: false,
+        progress: ChangeProgress::Begun,
+    }
+}
+
+fn told(first: u64, last: u64) -> AnnouncementTimes {
+    let MembershipUsage {
+        first_announced: first,
+        last_announced: last,
+        ..
+    } = used(first, last);
+    AnnouncementTimes { first, last }
+}
+
+/// A node that was observed at 100 s of our clock, whose memory is unbroken since `whole`, and to
+/// which leases of 20 s were announced long ago.
+fn node(id: &str, whole: u64) -> NodeView {
+    let record = NodeRecord {
+        id: id.into(),
+        intact_since: clock(whole),
+        announced_ttls: BTreeMap::from([(20_000, told(0, 100))]),
+        memberships: BTreeMap::from([("2 of a b c".into(), used(0, 100))]),
+        ..NodeRecord::default()
+    };
+    let reading = ClockReading::at(at(100), clock(100));
+    NodeView::new(record, reading, "2 of a b c")
+}
+
+/// When the quarantine of node 0 ends for grants, in seconds, and its cause, judged after `change`.
+fn judged_by(
+    guard: RestartGuard,
+    change: impl FnOnce(&mut [NodeView; 3]),
+) -> Option<(u64, QuarantineCause)> {
+    let mut known = ["a", "b", "c"].map(|id| node(id, 0));
+    change(&mut known);
+    let eligibility = guard.eligibility(0, &known.map(Some), VotePurpose::Grant);
+    let Quarantine { until, cause, .. } = eligibility.quarantine?;
+    Some((at(0).until(until).as_secs(), cause))
+}
+
+/// The same if it has not ended at 100 s.
+fn judged(change: impl FnOnce(&mut [NodeView; 3])) -> Option<(u64, QuarantineCause)> {
+    judged_by(GUARD, change).filter(|(until, _)| *until > 100)
+}
+
+fn until(change: impl FnOnce(&mut [NodeView; 3])) -> Option<u64> {
+    judged(change).map(|(until, _)| until)
+}
+
+#[test]
+fn memory_that_is_too_young_counts_when_the_longest_lease_its_drift_and_a_margin_have_passed() {
+    // The span is 20 s, a tenth of that, and 2 s.
+    let young = judged(|known| known[0] = node("a", 90));
+    assert_eq!(young, Some((114, QuarantineCause::NewOrWiped)));
+    let declared = judged(|known| {
+        known[0] = node("a", 90);
+        known[0].record_mut().is_declared_new = true;
+    });
+    assert_eq!(declared, None);
+    let off = RestartGuard {
+        guarding: GuardMode::Off,
+        ..GUARD
+    };
+    assert_eq!(judged_by(off, |_| ()), None);
+}
+
+/// A newcomer starts servers on this machine, and a client some seconds later.
+#[test]
+fn new_nodes_of_this_machine_count_from_the_start_of_their_processes() {
+    for (are_here, until) in [(true, 114), (false, 123)] {
+        let guard = RestartGuard {
+            all_nodes_local: are_here,
+            ..GUARD
+        };
+        let new = judged_by(guard, |known| {
+            *known = ["a", "b", "c"].map(|id| node(id, 99));
+            known[0].record_mut().unused_since = Some(clock(90));
+        });
+        assert_eq!(new, Some((until, QuarantineCause::NewOrWiped)));
+    }
+}
+
+#[test]
+fn a_longer_lease_counts_whichever_node_tells_of_it_unless_it_was_announced_after_the_break() {
+    for (first, end) in [(92, 90 + 68), (93, 114)] {
+        let longer = until(|known| {
+            known[0] = node("a", 90);
+            let announced = &mut known[2].record_mut().announced_ttls;
+            announced.insert(60_000, told(first, 100));
+        });
+        assert_eq!(longer, Some(end), "announced at {first} s");
+    }
+}
+
+/// All nodes lose their data while a client that is cut off holds a lock. A monitor is the first to
+/// meet them again, and announces no lease. A job comes three seconds later, when its own
+/// announcement is too late to count.
+#[test]
+fn a_node_that_only_lookers_have_met_since_it_forgot_may_have_forgotten_leases_like_ours() {
+    for announced in [BTreeMap::new(), BTreeMap::from([(20_000, told(93, 100))])] {
+        let looked_at = until(|known| {
+            known[0] = node("a", 90);
+            for known in known {
+                known.record_mut().announced_ttls.clone_from(&announced);
+            }
+        });
+        assert_eq!(looked_at, Some(114), "{announced:?}");
+    }
+}
+
+#[test]
+fn a_quarantine_does_not_end_by_what_was_heard_before_the_break() {
+    // It counts from our look at 100 s, unless the other node cannot be asked.
+    for (is_up, end) in [(true, 124), (false, 114)] {
+        let stale = until(|known| {
+            known[0] = node("a", 90);
+            known[1].reading = ClockReading::at(at(89), clock(89));
+            known[1].is_up = is_up;
+        });
+        assert_eq!(stale, Some(end));
+    }
+}
+
+#[test]
+fn evicted_locks_keep_a_node_out_unless_that_is_allowed() {
+    let evicted = |eviction| {
+        let guard = RestartGuard { eviction, ..GUARD };
+        judged_by(guard, |known| {
+            known[0].record_mut().last_eviction = Some(clock(95));
+        })
+    };
+    let refused = evicted(Eviction::Refused);
+    assert_eq!(refused, Some((119, QuarantineCause::Evicted)));
+    let allowed = evicted(Eviction::Allowed);
+    // That of its memory, long over.
+    assert_eq!(allowed, Some((24, QuarantineCause::Evicted)));
+}
+
+/// The bug: "it is new or has lost its data" of a node whose record was evicted with the locks.
+#[test]
+fn a_record_that_was_evicted_is_no_new_node() {
+    let evicted = judged(|known| {
+        known[0] = node("a", 90);
+        known[0].record_mut().last_eviction = Some(clock(90));
+        // The others know the node by the id that it had before.
+        known[0].replaced_at = Some(at(91));
+    });
+    assert_eq!(evicted, Some((115, QuarantineCause::Evicted)));
+}
+
+#[test]
+fn another_server_at_the_name_waits_since_this_client_saw_it() {
+    let replaced = judged(|known| known[0].replaced_at = Some(at(99)));
+    assert_eq!(replaced, Some((123, QuarantineCause::Replaced)));
+}
+
+/// The server `d` is node 0 now, and the other nodes' records have these lists. They were announced
+/// to `d` at `met`. Returns when the quarantine of `d` ends.
+fn newcomer(lists: &[(&str, MembershipUsage)], met: Option<u64>) -> Option<u64> {
+    until(|known| {
+        known[0] = node("d", 0);
+        let lists = lists.iter().map(|(list, used)| ((*list).into(), *used));
+        let lists: BTreeMap<Membership, _> = lists.collect();
+        for other in &mut known[1..] {
+            other.record_mut().memberships.clone_from(&lists);
+        }
+        let record = known[0].record_mut();
+        record.memberships.clear();
+        let met = met.map(|first| KnownPeer {
+            first_announced: clock(first),
+            version: NodeRecord::default().version(),
+        });
+        if let Some(met) = met {
+            record.peers = ["b", "c"].map(|id| (id.to_owned(), met.clone())).into();
+        }
+    })
+}
+
+const WITH: &str = "2 of b c d";
+const WITHOUT: &str = "2 of a b c";
+
+#[test]
+fn a_newcomer_waits_until_nobody_uses_the_nodes_without_it() {
+    // The quarantine ends two and a half intervals of 2.5 s, and 24 s, after the last use without
+    // `d`; at the earliest 24 s after the others were first announced to `d`.
+    let without = [(WITHOUT, used(0, 80))];
+    assert_eq!(newcomer(&without, Some(10)), Some(80 + 6 + 24));
+    assert_eq!(newcomer(&without, Some(95)), Some(95 + 24));
+    // It was not told of them, and joins now.
+    assert_eq!(newcomer(&without, None), Some(100 + 24));
+    assert_eq!(newcomer(&[], Some(95)), None);
+}
+
+#[test]
+fn whoever_joins_has_no_say_about_those_who_are_there() {
+    let left = MembershipUsage {
+        was_left_by_client: true,
+        ..used(0, 98)
+    };
+    for (lists, end) in [
+        // Theirs is later.
+        (vec![(WITH, used(0, 100)), (WITHOUT, used(50, 100))], None),
+        (
+            vec![(WITHOUT, used(0, 100)), (WITH, used(50, 100))],
+            Some(130),
+        ),
+        // A node whose list was unused and is used again counts as a newcomer, however old the list
+        // is.
+        (
+            vec![(WITH, used(0, 60)), (WITHOUT, used(62, 98))],
+            Some(128),
+        ),
+        // It is not of the node that tells of it.
+        (
+            vec![(WITH, used(0, 100)), ("2 of a x y", used(0, 100))],
+            None,
+        ),
+        // The leases of a list that was left may live.
+        (vec![(WITHOUT, left)], Some(128)),
+        // The unmet node of a client that has not met all of its nodes may be `d`; `x` is another
+        // one.
+        (vec![("2 of b c ~", used(0, 100))], None),
+        (vec![("2 of b x ~", used(0, 100))], Some(130)),
+    ] {
+        assert_eq!(newcomer(&lists, Some(0)), end, "{lists:?}");
+    }
+}
+
+#[test]
+fn a_node_counts_when_all_others_have_been_told_of_it() {
+    for (told, is_up, expected) in [
+        (WITHOUT, true, true),
+        ("2 of b c ~", true, false),
+        // It cannot be told.
+        ("", false, true),
+    ] {
+        let mut known = ["a", "b", "c"].map(|id| node(id, 0));
+        known[2].announced_membership = told.into();
+        known[2].is_up = is_up;
+        assert_eq!(is_announced_to_all(0, &known.map(Some)), expected, "{told}");
+    }
+    assert!(!is_announced_to_all(0, &[None, None, None]));
+}
+
+#[test]
+fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
+    for (kept_out, is_up, expected) in [(0, true, false), (2, true, false), (2, false, true)] {
+        let mut known = ["a", "b", "c"].map(|id| node(id, 0));
+        known[kept_out].is_excluded = true;
+        known[kept_out].is_up = is_up;
+        let eligibility = GUARD.eligibility(0, &known.map(Some), VotePurpose::Renewal);
+        assert_eq!(
+            eligibility.counts_during.contains(&at(100)),
+            expected,
+            "{kept_out}"
+        );
+    }
+}
+
+#[test]
+fn looks_are_several_in_the_life_of_a_lease() {
+    for (ttl, every) in [(10, 250), (8_000, 1_000), (60_000, 2_500)] {
+        let every = Duration::from_millis(every);
+        assert_eq!(observation_interval(Ttl::from_millis(ttl)), every);
+    }
+}
+
+/// Clients that change the node list meet those that have not begun.
+#[test]
+fn a_list_that_ours_meets_is_no_reason_to_wait() {
+    let both = "2 of a b c > 2 of b c d";
+    for (told, end) in [(both, None), (WITH, Some(130))] {
+        let until = until(|known| {
+            known[0] = node("d", 0);
+            for other in &mut known[1..] {
+                other.announced_membership = told.into();
+                other
+                    .record_mut()
+                    .memberships
+                    .insert(both.into(), used(90, 100));
+            }
+        });
+        assert_eq!(until, end, "{told}");
+    }
+}

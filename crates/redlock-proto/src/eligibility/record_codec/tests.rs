@@ -1,0 +1,134 @@
+use super::*;
+
+fn full() -> NodeRecord {
+    NodeRecord {
+        id: "aa".into(),
+        sequence: 12,
+        run: "r".into(),
+        past_runs: vec![
+            RecordVersion {
+                run: "q".into(),
+                sequence: 9,
+            },
+            RecordVersion {
+                run: "p".into(),
+                sequence: 4,
+            },
+        ],
+        replication_id: "p".into(),
+        is_durable: true,
+        created_at: 1,
+        intact_since: 2,
+        state_loss: StateLoss::RolledBack,
+        is_declared_new: true,
+        unused_since: Some(2),
+        evicted_keys: 3,
+        last_eviction: Some(4),
+        announced_ttls: [(20_000, AnnouncementTimes { first: 5, last: 6 })].into(),
+        memberships: [
+            ("2 of aa bb cc", false, ChangeProgress::Begun),
+            (
+                "2 of aa bb cc > 2 of cc dd ee",
+                false,
+                ChangeProgress::Closed,
+            ),
+            ("2 of aa bb dd", true, ChangeProgress::Begun),
+            ("2 of aa bb dd > 2 of cc dd ee", true, ChangeProgress::Done),
+        ]
+        .map(|(list, is_left, progress)| {
+            (
+                list.into(),
+                MembershipUsage {
+                    first_announced: 7,
+                    last_announced: 8,
+                    was_left_by_client: is_left,
+                    progress,
+                },
+            )
+        })
+        .into(),
+        peers: [(
+            "bb".to_owned(),
+            KnownPeer {
+                first_announced: 11,
+                version: RecordVersion {
+                    run: "s".into(),
+                    sequence: 13,
+                },
+            },
+        )]
+        .into(),
+        clock_offsets: [(
+            "bb".to_owned(),
+            ClockOffset {
+                at: 14,
+                least: -15,
+                most: 16,
+            },
+        )]
+        .into(),
+        retention: Some((20, 21)),
+    }
+}
+
+fn record(fields: &EncodedFields) -> Option<NodeRecord> {
+    let fields = fields.iter().map(|(name, text)| (&**name, &**text));
+    super::decode_record(&fields.collect::<Vec<_>>())
+}
+
+#[test]
+fn what_is_written_is_read_again() {
+    let plain = NodeRecord {
+        is_durable: false,
+        is_declared_new: false,
+        last_eviction: None,
+        ..full()
+    };
+    for written in [full(), plain] {
+        assert_eq!(record(&encode_record(&written)), Some(written));
+    }
+}
+
+#[test]
+fn only_what_differs_is_written() {
+    let mut later = NodeRecord {
+        sequence: 13,
+        last_eviction: None,
+        ..full()
+    };
+    later.peers.clear();
+    later.announced_ttls.insert(
+        30_000,
+        AnnouncementTimes {
+            first: 18,
+            last: 19,
+        },
+    );
+    let old = encode_record(&full());
+    let (gone, written) = diff_fields(&old, encode_record(&later));
+    assert_eq!(gone, ["evicted", "met:bb"]);
+    assert_eq!(
+        written.into_iter().collect::<Vec<_>>(),
+        [("sequence", "13"), ("ttl:30000", "18 19")]
+            .map(|(name, text)| (name.to_owned(), text.to_owned()))
+    );
+}
+
+#[test]
+fn half_a_record_is_none() {
+    for name in [
+        "id",
+        "sequence",
+        "run",
+        "replication_id",
+        "made",
+        "whole",
+        "broken_by",
+        "evicted_keys",
+    ] {
+        let mut fields = encode_record(&full());
+        fields.remove(name);
+        assert_eq!(record(&fields), None, "{name}");
+    }
+    assert_eq!(super::decode_record(&[("declared", "1")]), None);
+}

@@ -1,0 +1,456 @@
+//! The eligibility state machine, driven by events.
+
+use std::time::Duration;
+
+use super::*;
+use crate::fixtures::{Client, Server, main_connection, side_connection};
+use crate::types::{NewNodeAssumption, QuarantineCause, Ttl};
+use crate::{MembershipRefusal, Quorum, SlotState, VoteRefusal};
+
+const MAX_TTL: Ttl = Ttl::from_millis(20_000);
+const NODE: NodeId = NodeId(0);
+
+impl EligibilityState {
+    /// Changes the stored observations. A model uses this to leave out a rule, and to make
+    /// equivalent states equal.
+    pub(crate) fn edit_views(&mut self, edit: impl FnMut(&mut NodeView)) {
+        Arc::make_mut(&mut self.snapshot).edit_views(edit);
+    }
+}
+
+fn at(seconds: u64) -> Moment {
+    Moment::default() + Duration::from_secs(1000 + seconds)
+}
+
+fn settings(nodes: usize) -> EligibilitySettings {
+    EligibilitySettings::usual(Quorum::majority(nodes), MAX_TTL)
+}
+
+/// A client that has the votes of `N` new servers at 0 s.
+fn running<const N: usize>() -> (Client, [Server; N]) {
+    let mut servers = std::array::from_fn(|i| Server::declared_new(i as u64 + 1));
+    let mut client = Client::new(settings(N), at(0));
+    client.observe_all(&mut servers, at(0));
+    assert!((0..N).all(|node| client.grant_counts(node, at(0))));
+    (client, servers)
+}
+
+impl Client {
+    /// Passes an event to the machine, and returns the connection's next action.
+    fn feed(&mut self, id: ConnectionId, event: Event, now: Moment) -> Action {
+        let _ = self.machine.handle(id, event, now);
+        self.machine.action(id)
+    }
+
+    /// Opens the connection `id` and observes `server` on it, up to the probe.
+    fn connect(&mut self, id: ConnectionId, server: &mut Server, now: Moment) -> Action {
+        assert_eq!(self.feed(id, Event::Connecting, now), Action::Observe);
+        let action = self.feed(id, server.observed(now), now);
+        let Action::WriteRecord(record) = action else {
+            return action;
+        };
+        server.record = Some(Arc::clone(&record));
+        self.feed(id, Event::RecordWritten(record), now)
+    }
+
+    fn refusal(&self, node: usize, now: Moment) -> Option<VoteRefusal> {
+        self.snapshot().default_grant_refusal(NodeId(node), now)
+    }
+}
+
+#[test]
+fn a_connection_observes_writes_probes_announces_and_waits() {
+    let id = main_connection(0);
+    let mut server = Server::declared_new(1);
+    let mut client = Client::new(settings(1), at(0));
+    let probe = client.connect(id, &mut server, at(0));
+    assert_eq!(probe, Action::Probe(ProbePlan::AwaitOthers));
+    assert_eq!(client.refusal(0, at(0)), Some(VoteRefusal::NotObserved));
+
+    let probed = Event::Probed(ProbeResult::OneMaster);
+    assert_eq!(client.feed(id, probed, at(0)), Action::Observe);
+    let Action::WriteRecord(record) = client.feed(id, server.observed(at(0)), at(0)) else {
+        panic!("the membership is not announced");
+    };
+    assert!(client.refusal(0, at(0)).is_some(), "not written yet");
+    let wait = client.feed(id, Event::RecordWritten(record), at(0));
+    assert_eq!(wait, Action::Wait(Duration::from_millis(2500)));
+    assert_eq!(client.refusal(0, at(0)), None);
+    assert_eq!(client.feed(id, Event::Timer, at(2)), Action::Observe);
+}
+
+#[test]
+fn a_stale_event_changes_nothing() {
+    let (mut client, [server]) = running();
+    let id = main_connection(0);
+    let _ = client.feed(id, Event::Timer, at(3));
+    let writing = client.feed(id, server.observed(at(3)), at(3));
+    assert!(matches!(writing, Action::WriteRecord(_)));
+    let before = client.clone();
+    for (id, event) in [
+        (id, Event::Connecting),
+        (id, Event::Timer),
+        (id, server.observed(at(4))),
+        (id, Event::RecordWritten(server.record.clone().unwrap())),
+        (id, Event::Probed(ProbeResult::SeveralMasters)),
+        (side_connection(0), Event::Disconnected),
+        (side_connection(0), server.observed(at(4))),
+    ] {
+        let effects = client.machine.handle(id, event.clone(), at(4));
+        assert_eq!(
+            (effects, &client),
+            (Effects::default(), &before),
+            "{event:?}"
+        );
+    }
+    let ended = Action::Close(CloseReason::Ended);
+    assert_eq!(client.machine.action(side_connection(0)), ended);
+}
+
+#[test]
+fn a_published_snapshot_never_changes() {
+    let (mut client, _) = running::<1>();
+    let published = Arc::clone(client.machine.snapshot());
+    client.disconnect(0, at(1));
+    assert_eq!(published.connected_nodes().len(), 1);
+    assert!(client.snapshot().connected_nodes().is_empty());
+}
+
+#[test]
+fn conflicting_writes_are_retried_a_limited_number_of_times() {
+    let id = main_connection(0);
+    let server = Server::declared_new(1);
+    let mut client = Client::new(settings(1), at(0));
+    let mut action = client.feed(id, Event::Connecting, at(0));
+    let mut tries = 0;
+    while action == Action::Observe && tries < 100 {
+        let _ = client.feed(id, server.observed(at(0)), at(0));
+        action = client.feed(id, Event::WriteConflict, at(0));
+        tries += 1;
+    }
+    assert_eq!(action, Action::Close(CloseReason::RecordContended));
+    assert_eq!(tries, WRITE_TRIES_MAX);
+}
+
+/// The side connection reads the node, the node restarts and loses its locks, the main connection
+/// observes that, and only then the first reply arrives. It must not end the quarantine.
+#[test]
+fn a_late_observation_does_not_replace_a_newer_one() {
+    let (mut client, [mut server]) = running();
+    let side = side_connection(0);
+    let _ = client.feed(side, Event::Connecting, at(1));
+    let late = server.observed(at(1));
+    server.restart(at(2));
+    server.storage.durability.syncs_every_write = false;
+    client.observe_all(std::slice::from_mut(&mut server), at(2));
+    let _ = client.feed(side, late, at(3));
+    assert!(matches!(
+        client.refusal(0, at(3)),
+        Some(VoteRefusal::Quarantined { .. })
+    ));
+}
+
+#[test]
+fn only_the_observed_process_votes() {
+    let (mut client, [mut server]) = running();
+    let old = server.process.clone();
+    server.restart(at(1));
+    let _ = client.connect(side_connection(0), &mut server, at(1));
+    let snapshot = client.snapshot();
+    for (process, refusal) in [
+        (&old, Some(VoteRefusal::NotObserved)),
+        (&server.process, None),
+    ] {
+        let grant = snapshot.grant_refusal_of_process(NODE, process, at(1), at(1));
+        assert_eq!(grant, refusal);
+        assert_eq!(snapshot.renewal_refusal(NODE, process, at(1)), refusal);
+    }
+}
+
+#[test]
+fn a_connection_that_outlives_its_process_is_closed() {
+    let changed = Action::Close(CloseReason::ProcessChanged);
+    let (mut client, [mut server]) = running();
+    let id = main_connection(0);
+    server.restart(at(1));
+    let _ = client.feed(id, Event::Timer, at(1));
+
+    let mut failed = client.clone();
+    let event = Event::ObservationFailed(Some(server.process.clone()));
+    assert_eq!(failed.feed(id, event, at(1)), changed);
+    assert!(!failed.grant_counts(0, at(1)));
+
+    let Action::WriteRecord(record) = client.feed(id, server.observed(at(1)), at(1)) else {
+        panic!("the new process is not recorded");
+    };
+    assert_eq!(
+        client.feed(id, Event::RecordWritten(record), at(1)),
+        changed
+    );
+}
+
+#[test]
+fn a_node_that_refuses_observations_is_down_and_votes_until_its_observation_is_stale() {
+    let (mut client, [server]) = running();
+    let id = main_connection(0);
+    let _ = client.feed(id, Event::Timer, at(2));
+    let action = client.feed(id, Event::ObservationFailed(Some(server.process)), at(2));
+    assert!(matches!(action, Action::Wait(_)));
+    assert!(client.snapshot().connected_nodes().is_empty());
+    assert!(client.grant_counts(0, at(5)));
+    assert!(!client.grant_counts(0, at(6)));
+}
+
+#[test]
+fn one_server_votes_under_one_name() {
+    let (mut client, [mut first, ..]) = running::<3>();
+    let action = client.connect(side_connection(1), &mut first, at(1));
+    assert_eq!(action, Action::Close(CloseReason::Duplicate(NODE)));
+    assert!(client.grant_counts(0, at(1)));
+    assert!(!client.grant_counts(1, at(1)));
+}
+
+#[test]
+fn a_copy_of_another_node_gets_a_new_id() {
+    let (mut client, [first, mut second, _]) = running();
+    second.record = first.record;
+    second.next_id = 0x99;
+    let _ = client.observe(1, &mut second, at(1));
+    assert_eq!(client.snapshot().record_id(NodeId(1)), "0000000000000099");
+    assert!(!client.grant_counts(1, at(1)));
+}
+
+#[test]
+fn a_server_that_may_lose_keys_is_refused_after_its_record_is_written() {
+    let mut evicting = Server::declared_new(1);
+    evicting.storage.may_evict = true;
+    let mut migrating = Server::declared_new(1);
+    migrating.storage.slot = Some(SlotState::Migrating);
+    for (mut server, reason, run) in [
+        (evicting.clone(), CloseReason::MayEvict, "run1"),
+        (migrating, CloseReason::Migrating, "moving"),
+    ] {
+        let mut client = Client::new(settings(1), at(0));
+        let action = client.connect(main_connection(0), &mut server, at(0));
+        assert_eq!(action, Action::Close(reason));
+        assert_eq!(server.record.unwrap().run, run);
+        assert!(client.snapshot().connected_nodes().is_empty());
+    }
+    let mut allowed = settings(1);
+    allowed.restart_guard.eviction = Eviction::Allowed;
+    let action = Client::new(allowed, at(0)).connect(main_connection(0), &mut evicting, at(0));
+    assert!(matches!(action, Action::Probe(_)));
+}
+
+#[test]
+fn a_slow_handshake_does_not_block_the_other_nodes() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let mut client = Client::new(settings(3), at(0));
+    let _ = client.connect(main_connection(2), &mut servers[2], at(0));
+    client.observe_all(&mut servers[..2], at(0));
+    assert!(!client.grant_counts(0, at(0)), "the third lacks our list");
+    let action = client.feed(main_connection(2), Event::Timer, at(1));
+    assert!(matches!(action, Action::Probe(_)));
+    assert!(client.grant_counts(0, at(1)) && client.grant_counts(1, at(1)));
+}
+
+#[test]
+fn closing_a_side_connection_leaves_the_node_up() {
+    let (mut client, [mut server]) = running();
+    let action = client.connect(side_connection(0), &mut server, at(1));
+    assert_eq!(action, Action::Probe(ProbePlan::Skip));
+    let _ = client.feed(side_connection(0), Event::Closed, at(1));
+    assert_eq!(client.snapshot().connected_nodes().len(), 1);
+}
+
+#[test]
+fn the_probe_depends_on_what_the_address_led_to_before() {
+    let plan_after = |restarted_at: Option<u64>, is_read_only| {
+        let mut server = Server::declared_new(1);
+        let settings = EligibilitySettings {
+            is_read_only,
+            ..settings(1)
+        };
+        let mut client = Client::new(settings, at(0));
+        let _ = client.observe(0, &mut server, at(0));
+        client.disconnect(0, at(10));
+        restarted_at.inspect(|second| server.restart(at(*second)));
+        client.connect(main_connection(0), &mut server, at(20))
+    };
+    for (restarted_at, is_read_only, plan) in [
+        (None, false, ProbePlan::Skip),
+        (Some(7), false, ProbePlan::RelyOnOthers),
+        (Some(6), false, ProbePlan::Probe),
+        (Some(7), true, ProbePlan::Probe),
+    ] {
+        assert_eq!(plan_after(restarted_at, is_read_only), Action::Probe(plan));
+    }
+}
+
+#[test]
+fn an_address_with_several_masters_needs_three_clean_probes() {
+    let id = main_connection(0);
+    let mut server = Server::declared_new(1);
+    let mut client = Client::new(settings(1), at(0));
+    let _ = client.connect(id, &mut server, at(0));
+    let mut action = client.feed(id, Event::Probed(ProbeResult::SeveralMasters), at(0));
+    for _ in 0..3 {
+        assert_eq!(action, Action::Close(CloseReason::SeveralMasters));
+        let _ = client.feed(id, Event::Disconnected, at(0));
+        let probe = client.connect(id, &mut server, at(0));
+        assert_eq!(probe, Action::Probe(ProbePlan::ProbeSuspect));
+        action = client.feed(id, Event::Probed(ProbeResult::OneMaster), at(0));
+    }
+    assert_eq!(action, Action::Observe);
+    let after_timeout =
+        [ProbePlan::ProbeSuspect, ProbePlan::Probe].map(ProbePlan::result_after_timeout);
+    assert_eq!(
+        after_timeout,
+        [ProbeResult::SeveralMasters, ProbeResult::OneMaster]
+    );
+}
+
+#[test]
+fn a_clock_jump_is_published_and_has_all_leases_and_nodes_checked() {
+    let (mut client, [mut server, ..]) = running::<3>();
+    let published = Arc::clone(client.machine.snapshot());
+    let steady = (client.machine).handle_clock_reading(NODE, server.read_clock(at(1)));
+    assert_eq!(steady, Effects::default());
+    assert!(Arc::ptr_eq(&published, client.machine.snapshot()));
+
+    server.clock_lead = Duration::from_secs(60);
+    let reading = server.read_clock(at(2));
+    let effects = client.machine.handle_clock_reading(NODE, reading);
+    assert!(effects.recheck_leases && effects.observe_all);
+    assert!(effects.warn_of_clock_jump > Some(Duration::from_secs(59)));
+    assert_eq!(client.machine.action(main_connection(2)), Action::Observe);
+    assert!(matches!(
+        client
+            .snapshot()
+            .refusal_after_reading(NODE, reading, at(20)),
+        Some(VoteRefusal::Quarantined {
+            cause: QuarantineCause::Stepped,
+            ..
+        })
+    ));
+}
+
+#[test]
+fn a_grant_with_a_slow_clock_reading_does_not_count() {
+    let (client, [server]) = running();
+    let timeout = settings(1).node_timeout;
+    let refusal = |round_trip| {
+        let mut reading = server.read_clock(at(1));
+        reading.received = at(1) + round_trip;
+        client
+            .snapshot()
+            .refusal_after_reading(NODE, reading, at(20))
+    };
+    assert_eq!(refusal(timeout), None);
+    assert_eq!(
+        refusal(timeout * 2),
+        Some(VoteRefusal::SlowReply { timeout })
+    );
+}
+
+#[test]
+fn a_paused_client_has_stale_observations() {
+    let (mut client, _) = running::<3>();
+    assert!(!client.snapshot().has_stale_observations(at(5)));
+    assert!(client.snapshot().has_stale_observations(at(7)));
+    client.disconnect(0, at(7));
+    client.disconnect(1, at(7));
+    assert!(
+        !client.snapshot().has_stale_observations(at(7)),
+        "no quorum"
+    );
+}
+
+#[test]
+fn a_client_that_has_shut_down_announces_nothing() {
+    let (mut client, mut servers) = running::<1>();
+    let _ = client.machine.shut_down();
+    let announced = servers[0].record.clone().unwrap().memberships.clone();
+    client.observe_all(&mut servers, at(5));
+    assert!(client.snapshot().is_shut_down());
+    assert_eq!(servers[0].record.as_ref().unwrap().memberships, announced);
+}
+
+/// All nodes are flushed. The client announces `2 of b c x` to the first, and then sees `y` and
+/// `z`. The first node must learn that the client has left `2 of b c x`, not `2 of c x y`. Otherwise
+/// `2 of b c x` would look like the list of another client.
+#[test]
+fn a_node_learns_that_the_list_is_left_which_it_was_told() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let settings = EligibilitySettings {
+        new_nodes: NewNodeAssumption::HoldNoLocks,
+        ..settings(3)
+    };
+    let mut client = Client::new(settings, at(0));
+    client.observe_all(&mut servers, at(0));
+    servers.iter_mut().for_each(Server::flush);
+    for node in [0, 0, 1, 2, 0] {
+        let _ = client.observe(node, &mut servers[node], at(0));
+    }
+    let lists = client.snapshot().recorded_memberships(NODE);
+    assert_eq!(lists.len(), 3, "{lists:#?}");
+    assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
+}
+
+#[test]
+fn a_later_client_with_other_nodes_is_warned_once() {
+    let (mut first, mut servers) = running::<3>();
+    let mut others = [
+        servers[0].clone(),
+        Server::declared_new(8),
+        Server::declared_new(9),
+    ];
+    let mut later = Client::new(settings(3), at(3));
+    let warnings = [0, 1, 2, 0, 0].map(|node| {
+        let effects = later.observe(node, &mut others[node], at(3));
+        effects.warn_of_other_clients
+    });
+    assert_eq!(warnings, [false, false, false, true, false]);
+    let lists = later.snapshot().recorded_memberships(NODE);
+    assert_eq!(lists.iter().filter(|list| list.misses_ours).count(), 1);
+
+    servers[0] = others[0].clone();
+    first.observe_all(&mut servers, at(4));
+    assert_eq!(first.snapshot().other_clients(NODE), OtherClients::Same);
+}
+
+/// The first node was down for 100 s and has kept its data. The clients of all three nodes may hold
+/// locks on the other two, and need a moment to reconnect.
+#[test]
+fn a_subset_that_reaches_a_restarted_node_first_is_excluded() {
+    let (_, [server, ..]) = running::<3>();
+    let refusal_at_uptime = |uptime: u64| {
+        let mut server = [server.clone()];
+        server[0].restart(at(100 - uptime));
+        let mut mistaken = Client::new(settings(1), at(100));
+        mistaken.observe_all(&mut server, at(100));
+        mistaken.refusal(0, at(100))
+    };
+    let excluded = VoteRefusal::Membership(MembershipRefusal::SubsetOfOlder);
+    assert_eq!(refusal_at_uptime(1), Some(excluded));
+    assert_eq!(
+        refusal_at_uptime(10),
+        None,
+        "the others had time to reconnect"
+    );
+}
+
+/// Otherwise a later list, which learns its age from its other nodes, would take priority.
+#[test]
+fn a_single_node_that_lost_its_data_learns_the_age_of_the_list() {
+    let (mut client, mut servers) = running::<1>();
+    for second in (0..=100).step_by(2) {
+        if second == 98 {
+            servers[0].flush();
+        }
+        let _ = client.observe(0, &mut servers[0], at(second));
+    }
+    let lists = client.snapshot().recorded_memberships(NODE);
+    let ours = lists.iter().find(|list| list.is_ours).unwrap();
+    assert!(ours.begun > Duration::from_secs(90), "{lists:#?}");
+}

@@ -1,0 +1,73 @@
+//! Fencing tokens over a quorum: numbers that grow with every acquisition of a resource, without
+//! any timing assumption. docs/safety.md has the proof, and `models/fencing/`
+//! checks a model of it exhaustively.
+//!
+//! For each resource, each node stores a *score*: the highest token that it has seen. To get token
+//! t, an attempt must raise the score **strictly** to t on a quorum of the granting nodes.
+//!
+//! - Tokens are unique, because two attempts with the same token would both have had to raise the
+//!   score of a common node strictly to that token.
+//! - Tokens are ordered, because an attempt that starts after another has returned finds the
+//!   earlier token on a common node, and must exceed it.
+
+/// The largest fencing token. Nodes store scores as doubles, which are exact up to 2^53. A wall
+/// clock in microseconds reaches half of that in the year 2112.
+pub const TOKEN_MAX: u64 = 1 << 52;
+
+/// How the fencing token t of an acquire request affected a node's score. The score is the highest
+/// token that the node has seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum RaiseOutcome {
+    /// The score was lower, and is now t.
+    Raised,
+    /// The score was already t or higher.
+    Stale,
+    /// No token was sent.
+    NoToken,
+}
+
+/// The error for a stored score so high that no valid fencing token can exceed it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ScoreTooHigh(pub f64);
+
+/// Returns the fencing token to propose: the larger of `wall_micros` and `seen + 1`, where `seen`
+/// is the highest token that this client has seen. If the clients' clocks agree, all nodes accept
+/// the token in one round trip. A lagging clock only costs a second round.
+pub fn propose_token(wall_micros: u64, seen: u64) -> Result<u64, ScoreTooHigh> {
+    token_above(seen, wall_micros, 0)
+}
+
+/// Returns a fencing token above `scores`, which were read from a quorum of the granting nodes.
+/// `margin` is added to the token; a caller passes one after losing a round to a faster attempt.
+pub fn token_above_scores(
+    scores: &[f64],
+    wall_micros: u64,
+    margin: u64,
+) -> Result<u64, ScoreTooHigh> {
+    #[expect(clippy::cast_precision_loss, reason = "TOKEN_MAX is exact in a double")]
+    let limit = TOKEN_MAX as f64;
+    let highest = scores.iter().copied().fold(0.0, f64::max);
+    // This also rejects NaN, although Redis cannot store it as a score.
+    if !scores.iter().all(|score| *score < limit) {
+        return Err(ScoreTooHigh(highest));
+    }
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "between 0 and 2^52"
+    )]
+    token_above(highest.ceil() as u64, wall_micros, margin)
+}
+
+fn token_above(highest: u64, wall_micros: u64, margin: u64) -> Result<u64, ScoreTooHigh> {
+    let token = (highest + 1).max(wall_micros).saturating_add(margin);
+    #[expect(clippy::cast_precision_loss, reason = "for a message")]
+    if token > TOKEN_MAX {
+        Err(ScoreTooHigh(highest as f64))
+    } else {
+        Ok(token)
+    }
+}
+
+#[cfg(test)]
+mod tests;

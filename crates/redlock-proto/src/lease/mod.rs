@@ -1,0 +1,8 @@
+//! The lease protocol, without IO: the state machine in `state.rs`, and the rules for clock drift,
+//! fencing tokens, renewal timing and wall clock checks.
+
+pub(crate) mod drift;
+pub(crate) mod fencing;
+pub(crate) mod renewal;
+pub(crate) mod state;
+pub mod wall_clock_check;

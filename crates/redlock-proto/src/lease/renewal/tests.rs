@@ -1,0 +1,173 @@
+use super::*;
+use crate::QuorumSize;
+
+const TTL_MS: u64 = 12_000;
+
+fn at(ms: u64) -> Moment {
+    Moment::from_nanos(ms * 1_000_000)
+}
+
+fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
+    nodes.into_iter().map(NodeId).collect()
+}
+
+/// The lease was acquired at 0 and is first due at `2_000 + 2_000 * spread` ms.
+fn renewal(spread: f64) -> RenewalState {
+    RenewalState::new(Ttl::from_millis(TTL_MS), at(0), spread)
+}
+
+/// One of five nodes answers.
+fn answer(renewal: &mut RenewalState, node: usize, sent_at: Moment, vote: Vote) -> NodeSet {
+    let quorum = Quorum::new(5, QuorumSize::Majority).unwrap();
+    renewal.handle_reply(NodeId(node), sent_at, vote, quorum)
+}
+
+/// Asks all nodes that are due.
+fn ask(renewal: &mut RenewalState, now: Moment) -> NodeSet {
+    renewal.nodes_to_renew(NodeSet::first_n(5), now)
+}
+
+#[test]
+fn leases_taken_together_are_renewed_apart_and_never_later_than_a_third_of_the_ttl() {
+    for (spread, due) in [(0.0, 2_000), (0.5, 3_000), (1.0, 4_000)] {
+        let next = renewal(spread).next_check();
+        assert!(next <= at(due) && at(due - 16) < next, "{next:?}");
+    }
+}
+
+/// The bug: a lease of ten minutes was renewed after three. By then two of three nodes that had
+/// lost their data voted again, and let a second holder in.
+#[test]
+fn a_long_lease_is_renewed_within_the_quarantine_of_a_node_that_forgot_it() {
+    let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+    let day = Ttl::from_duration(Duration::from_secs(86_400));
+    let mut renewal = RenewalState::new(day, at(0), 1.0);
+    let first = renewal.next_check();
+    assert!(first <= at(6_667), "{first:?}");
+    renewal.nodes_to_renew(NodeSet::first_n(3), first);
+    for node in 0..2 {
+        renewal.handle_reply(NodeId(node), first, Vote::Granted, quorum);
+    }
+    let next = first.until(renewal.next_check());
+    assert!(next <= Duration::from_millis(6_667), "{next:?}");
+}
+
+#[test]
+fn nothing_is_asked_before_it_is_due() {
+    assert_eq!(ask(&mut renewal(1.0), at(3_900)), NodeSet::EMPTY);
+    assert_eq!(ask(&mut renewal(1.0), at(4_000)), nodes([0, 1, 2, 3, 4]));
+}
+
+#[test]
+fn a_lease_is_late_half_a_ttl_after_its_last_renewal() {
+    let mut renewal = renewal(1.0);
+    assert!(!renewal.is_overdue(at(5_900)));
+    assert!(renewal.is_overdue(at(6_001)));
+    ask(&mut renewal, at(4_000));
+    assert!(!renewal.is_overdue(at(6_000)), "it was asked in time");
+    assert!(renewal.is_overdue(at(6_001)), "nobody has answered");
+    let all = nodes([0, 1, 2, 3, 4]);
+    assert_eq!(renewal.nodes_to_renew_on_takeover(all, at(6_001)), all);
+    for node in 0..3 {
+        answer(&mut renewal, node, at(6_001), Vote::Granted);
+    }
+    assert!(!renewal.is_overdue(at(9_900)));
+    assert_eq!(
+        renewal.nodes_to_renew_on_takeover(all, at(6_002)),
+        NodeSet::EMPTY
+    );
+}
+
+#[test]
+fn a_quorum_ends_the_cycle_and_the_next_is_a_period_later() {
+    let mut renewal = renewal(1.0);
+    ask(&mut renewal, at(4_000));
+    for node in 0..3 {
+        assert_eq!(
+            answer(&mut renewal, node, at(4_000), Vote::Granted),
+            NodeSet::EMPTY
+        );
+    }
+    let next = renewal.next_check();
+    assert!(next <= at(8_000) && at(7_984) <= next, "{next:?}");
+    assert_eq!(ask(&mut renewal, at(7_900)), NodeSet::EMPTY);
+    assert_eq!(
+        ask(&mut renewal, next),
+        nodes([0, 1, 2]),
+        "3 and 4 have not answered the first cycle yet"
+    );
+}
+
+#[test]
+fn a_node_that_hangs_has_one_renewal_to_answer_and_is_asked_again_after_that() {
+    let mut renewal = renewal(1.0);
+    ask(&mut renewal, at(4_000));
+    assert_eq!(ask(&mut renewal, at(4_500)), NodeSet::EMPTY);
+    answer(&mut renewal, 4, at(4_000), Vote::Unknown);
+    assert_eq!(
+        ask(&mut renewal, at(5_000)),
+        nodes([4]),
+        "the others are not asked twice"
+    );
+}
+
+#[test]
+fn only_what_a_quorum_renewed_heals() {
+    let mut renewal = renewal(1.0);
+    ask(&mut renewal, at(4_000));
+    let mut answer = |node, vote| answer(&mut renewal, node, at(4_000), vote);
+    assert_eq!(answer(0, Vote::Denied), NodeSet::EMPTY);
+    assert_eq!(answer(1, Vote::Granted), NodeSet::EMPTY);
+    assert_eq!(answer(2, Vote::Granted), NodeSet::EMPTY);
+    assert_eq!(answer(3, Vote::Granted), nodes([0]), "the third of five");
+    assert_eq!(
+        answer(4, Vote::Denied),
+        nodes([4]),
+        "late, in the same cycle"
+    );
+}
+
+#[test]
+fn fewer_never_heal() {
+    let mut renewal = renewal(1.0);
+    ask(&mut renewal, at(4_000));
+    for (node, vote) in [
+        Vote::Granted,
+        Vote::Granted,
+        Vote::Denied,
+        Vote::Unknown,
+        Vote::Denied,
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        assert_eq!(answer(&mut renewal, node, at(4_000), vote), NodeSet::EMPTY);
+    }
+    assert_eq!(
+        ask(&mut renewal, at(4_500)),
+        nodes([3]),
+        "who denied has lost the key for good"
+    );
+}
+
+#[test]
+fn an_answer_to_an_earlier_cycle_counts_for_nothing_in_this_one() {
+    let mut renewal = renewal(1.0);
+    ask(&mut renewal, at(4_000));
+    for node in 0..3 {
+        answer(&mut renewal, node, at(4_000), Vote::Granted);
+    }
+    ask(&mut renewal, at(8_000));
+    for node in 0..2 {
+        answer(&mut renewal, node, at(8_000), Vote::Granted);
+    }
+    assert_eq!(
+        answer(&mut renewal, 3, at(4_000), Vote::Granted),
+        NodeSet::EMPTY
+    );
+    assert_eq!(
+        ask(&mut renewal, at(8_100)),
+        nodes([3]),
+        "not won: it is asked in this cycle, too"
+    );
+}

@@ -1,0 +1,490 @@
+//! One lock from its question to its release, and the rule of its deadline.
+
+use super::*;
+use crate::{ClockReading, Decision, QuorumSize, stagger_fraction};
+use proptest::prelude::*;
+
+/// For models.
+impl LeaseState {
+    /// A lock that is proposed now, with clocks that run alike.
+    pub(crate) fn exact(quorum: Quorum, ttl: Ttl, fence: FenceProposal, now: Moment) -> Self {
+        let terms = LeaseTerms {
+            ttl,
+            min_validity: Duration::ZERO,
+        };
+        Self::new(quorum, Drift::NONE, no_jumps(quorum), terms, fence, now)
+    }
+
+    pub(crate) fn with_drift(self, drift: Drift) -> Self {
+        Self { drift, ..self }
+    }
+}
+
+fn no_jumps(quorum: Quorum) -> Arc<ClockJumps> {
+    Arc::new(ClockJumps::new(quorum, Duration::ZERO, Duration::ZERO))
+}
+
+const TOKEN: u64 = 100;
+
+/// Any moment after the answers.
+const NOW: Moment = Moment::NEVER;
+
+fn at(ms: u64) -> Moment {
+    Moment::from_nanos(ms * 1_000_000)
+}
+
+/// The TTL of all leases.
+const TTL: Ttl = Ttl::from_millis(1000);
+
+fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
+    nodes.into_iter().map(NodeId).collect()
+}
+
+impl LeaseState {
+    fn granted(&mut self, node: usize, raise: RaiseOutcome) {
+        self.handle_acquire_reply(NodeId(node), Vote::Granted, raise, at(1));
+    }
+
+    /// The nodes that get a release.
+    fn releases(&mut self) -> Vec<(NodeId, SetStatus)> {
+        let nodes = self.quorum.all_nodes().iter();
+        nodes
+            .filter_map(|node| Some((node, self.take_needed_release(node)?)))
+            .collect()
+    }
+
+    /// The node answers an extension, which was sent at one time, and whose answer is known at the
+    /// other.
+    fn extended(&mut self, node: usize, sent: u64, now: u64, vote: Vote) {
+        self.handle_extended(NodeId(node), at(sent), TTL, vote, at(now));
+    }
+}
+
+/// A lock that is proposed at 0, of which half must be left.
+fn proposed(count: usize, fence: FenceProposal) -> LeaseState {
+    let terms = LeaseTerms {
+        ttl: TTL,
+        min_validity: TTL.as_duration() / 2,
+    };
+    let quorum = Quorum::majority(count);
+    LeaseState::new(quorum, Drift::USUAL, no_jumps(quorum), terms, fence, at(0))
+}
+
+/// The same once all nodes are asked.
+fn asked(count: usize, fence: FenceProposal) -> LeaseState {
+    let mut hold = proposed(count, fence);
+    (0..count).for_each(|node| hold.handle_queued(NodeId(node), Epoch::FIRST));
+    hold
+}
+
+/// Three nodes; the first two granted, so the deadline is at 988 ms.
+fn held() -> LeaseState {
+    let mut hold = asked(3, FenceProposal::Token(TOKEN));
+    hold.granted(0, RaiseOutcome::Raised);
+    hold.granted(1, RaiseOutcome::Raised);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
+    hold
+}
+
+/// Node 0 loses our key, so that another client may get the lock from it and nodes 3 and 4. It
+/// releases the lock, and only then does node 3 execute our first command.
+#[test]
+fn a_late_grant_never_revives_a_lock_that_was_lost() {
+    let mut hold = asked(5, FenceProposal::Off);
+    (0..3).for_each(|node| hold.granted(node, RaiseOutcome::NoToken));
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
+    hold.extended(0, 300, 301, Vote::Denied);
+    assert_eq!(hold.deadline(at(301)), None);
+    hold.granted(3, RaiseOutcome::NoToken);
+    assert_eq!(hold.deadline(at(400)), None);
+}
+
+#[test]
+fn an_abandoned_lease_sends_no_release_unless_it_was_lost_before() {
+    let mut hold = held();
+    let reason = EndReason::Abandoned;
+    assert_eq!(hold.end(reason, at(10)), Some(reason));
+    assert_eq!(hold.deadline(at(10)), None);
+    assert_eq!(hold.releases(), []);
+
+    let mut hold = held();
+    assert_eq!(hold.end(reason, at(2000)), Some(EndReason::Expired));
+    assert_eq!(hold.releases().len(), 3);
+}
+
+#[test]
+fn a_lock_is_held_from_its_quorum_to_its_release() {
+    let mut hold = held();
+    assert_eq!(hold.fence(), Some(TOKEN));
+    assert_eq!(hold.deadline(at(100)), Some(at(988)));
+    let released = [
+        (NodeId(0), SetStatus::Answered),
+        (NodeId(1), SetStatus::Answered),
+        (NodeId(2), SetStatus::Unanswered(Epoch::FIRST)),
+    ];
+    assert_eq!(
+        hold.end(EndReason::Released, at(200)),
+        Some(EndReason::Released)
+    );
+    assert_eq!(hold.releases(), released);
+    assert_eq!(hold.deadline(at(200)), None);
+    // The answer to an earlier renewal comes between those to the releases.
+    hold.handle_renewed(NodeId(0), at(190), Vote::Granted, at(201));
+    assert_eq!(hold.poll_end(at(2000)), None, "it ends once");
+    let is_restored = hold.try_begin_restore(NodeId(0), Epoch::FIRST, at(201));
+    assert!(!is_restored, "it is over");
+    assert_eq!(hold.releases(), [], "once");
+}
+
+#[test]
+fn a_lock_that_is_lost_ends_by_its_loss_whatever_its_holder_wishes() {
+    let mut hold = held();
+    assert_eq!(hold.poll_end(at(987)), None);
+    assert_eq!(
+        hold.end(EndReason::Released, at(988)),
+        Some(EndReason::Expired)
+    );
+    assert_eq!(hold.end(EndReason::ShutDown, at(989)), None, "once");
+    assert_eq!(hold.poll_end(at(989)), None);
+}
+
+#[test]
+fn an_attempt_fails_as_soon_as_no_quorum_is_left() {
+    let mut hold = asked(3, FenceProposal::Off);
+    hold.handle_acquire_reply(NodeId(0), Vote::Denied, RaiseOutcome::NoToken, at(1));
+    assert_eq!(hold.vote_tally().decision(), Decision::Pending);
+    hold.handle_acquire_reply(NodeId(1), Vote::Unknown, RaiseOutcome::NoToken, at(1));
+    assert_eq!(hold.vote_tally().decision(), Decision::Failed);
+    assert_eq!(hold.vote_tally().outcome(), Err(RoundFailure::Contended));
+    hold.handle_acquire_reply(NodeId(2), Vote::Unknown, RaiseOutcome::NoToken, at(1));
+    assert_eq!(hold.vote_tally().outcome(), Err(RoundFailure::NoQuorum));
+}
+
+#[test]
+fn too_little_validity_is_no_lock() {
+    let mut hold = asked(1, FenceProposal::Off);
+    hold.granted(0, RaiseOutcome::NoToken);
+    let left = Duration::from_millis(500);
+    assert_eq!(hold.next_step(at(488)), AttemptStep::TooLate { left });
+    assert!(hold.is_attempt_in_progress());
+    assert_eq!(hold.next_step(at(487)), AttemptStep::Held);
+    assert!(!hold.is_attempt_in_progress());
+}
+
+#[test]
+fn a_node_that_knows_the_token_does_not_count_and_a_higher_one_is_raised() {
+    let mut hold = asked(3, FenceProposal::Token(TOKEN));
+    hold.granted(0, RaiseOutcome::Raised);
+    hold.granted(1, RaiseOutcome::Stale);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
+    assert_eq!(hold.choose_fence_above_scores(&[100.0, 150.0], 0), Ok(151));
+    // The answer to the first question says nothing about the new token.
+    hold.granted(2, RaiseOutcome::Raised);
+    assert_eq!(hold.next_step(at(3)), AttemptStep::Raise(nodes([0, 1, 2])));
+    assert_eq!(hold.choose_fence_above_scores(&[151.0, 150.0], 0), Ok(152));
+    hold.handle_raised();
+    assert_eq!(hold.next_step(at(4)), AttemptStep::Held);
+    assert_eq!(hold.fence(), Some(152));
+}
+
+#[test]
+fn after_a_lost_round_the_next_token_has_a_margin_as_long_as_the_lease_allows() {
+    let mut hold = asked(3, FenceProposal::Token(TOKEN));
+    hold.granted(0, RaiseOutcome::Stale);
+    hold.granted(1, RaiseOutcome::Stale);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
+    assert!(hold.handle_not_raised(RoundFailure::Contended, 7, at(4)));
+    assert_eq!(hold.next_step(at(4)), AttemptStep::Raise(nodes([0, 1])));
+    assert_eq!(hold.choose_fence_above_scores(&[200.0], 0), Ok(208));
+    assert!(!hold.handle_not_raised(RoundFailure::NoQuorum, 7, at(5)));
+    assert!(!hold.handle_not_raised(RoundFailure::Contended, 7, at(488)));
+}
+
+#[test]
+fn a_term_that_is_not_new_is_never_replaced() {
+    let mut hold = asked(1, FenceProposal::Term(TOKEN));
+    hold.granted(0, RaiseOutcome::Stale);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::RetryWithNewTerm);
+}
+
+#[test]
+fn the_keeper_renews_the_lock_and_sets_lost_keys_again() {
+    let mut hold = held();
+    let renewal = RenewalState::new(TTL, hold.sent_at(), stagger_fraction(0));
+    hold.start_holding(Some(renewal), None, at(2));
+    let due = hold.next_check(at(2));
+    assert_eq!(hold.nodes_to_renew(nodes([0, 1, 2]), at(3)), nodes([]));
+    assert_eq!(hold.nodes_to_renew(nodes([0, 1, 2]), due), nodes([0, 1, 2]));
+    let now = due + Duration::from_millis(1);
+    let mut answer = |node, vote| hold.handle_renewed(NodeId(node), due, vote, now);
+    assert_eq!(answer(2, Vote::Denied), nodes([]));
+    assert_eq!(answer(0, Vote::Granted), nodes([]));
+    assert_eq!(answer(1, Vote::Granted), nodes([2]), "node 2 lacks it");
+    assert!(hold.try_begin_restore(NodeId(2), Epoch::FIRST, now));
+    assert_eq!(hold.deadline(now), Some(due + Duration::from_millis(988)));
+}
+
+#[test]
+fn max_hold_ends_the_lock_whatever_the_nodes_say() {
+    let mut hold = held();
+    hold.start_holding(None, Some(Duration::from_millis(100)), at(2));
+    assert_eq!(hold.deadline(at(101)), Some(at(102)));
+    assert_eq!(hold.deadline(at(102)), None);
+    assert_eq!(hold.poll_end(at(102)), Some(EndReason::MaxHold));
+}
+
+#[test]
+fn no_command_asks_for_more_than_is_left_of_max_hold() {
+    let mut hold = held();
+    hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
+    assert_eq!(hold.cap_ttl(TTL, at(900)), TTL);
+    let rest = hold.cap_ttl(TTL, at(1502));
+    assert_eq!(
+        rest,
+        Drift::USUAL.ttl_for_validity(Duration::from_millis(500))
+    );
+}
+
+/// The last renewal asks for the rest of `max_hold`, and then the node's clock gains 100 ms. The
+/// bug: the renewal counted for a whole TTL, which hid the gain, so that the guard was valid after
+/// the key had expired.
+#[test]
+fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
+    let mut hold = of_exact_clocks(1, QuorumSize::Majority);
+    let mut jumps = ClockJumps::new(hold.quorum, Duration::ZERO, TTL.as_duration());
+    hold.drift = Drift::NONE;
+    hold.granted(0, RaiseOutcome::NoToken);
+    assert_eq!(hold.next_step(at(2)), AttemptStep::Held);
+    hold.start_holding(None, Some(Duration::from_millis(1198)), at(2));
+    hold.handle_renewed(NodeId(0), at(700), Vote::Granted, at(701));
+    assert_eq!(hold.deadline(at(701)), Some(at(1200)));
+    let gain = Duration::from_millis(100);
+    jumps.record_jump(NodeId(0), ClockReading::at(at(800), 0), gain);
+    hold.handle_clock_jumps(Arc::new(jumps));
+    assert_eq!(hold.deadline(at(800)), Some(at(1100)));
+}
+
+/// After a standstill of the process. The bug: the holder was told to allow a longer `max_hold`.
+#[test]
+fn a_lock_that_expired_before_max_hold_was_over_has_expired() {
+    let mut hold = held();
+    hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
+    assert_eq!(hold.poll_end(at(3000)), Some(EndReason::Expired));
+}
+
+#[test]
+fn the_deadline_itself_is_too_late() {
+    assert_eq!(held().deadline(at(988)), None);
+    assert_eq!(held().poll_end(at(988)), Some(EndReason::Expired));
+}
+
+/// Also the last answer that makes a quorum has to be in time.
+#[test]
+fn an_extension_after_the_deadline_does_not_revive_the_lock() {
+    for answered in [[990, 990, 990], [985, 989, 990]] {
+        let mut hold = held();
+        for (node, now) in answered.into_iter().enumerate() {
+            hold.extended(node, 980, now, Vote::Granted);
+        }
+        assert_eq!(hold.deadline(at(991)), None);
+    }
+}
+
+#[test]
+fn an_extension_needs_a_quorum_and_never_shortens() {
+    let mut hold = held();
+    for (node, sent, ms, vote, until) in [
+        (0, 500, 1000, Vote::Granted, 988),
+        (1, 500, 1000, Vote::Granted, 1488),
+        (1, 510, 100, Vote::Granted, 1488),
+        (2, 520, 1000, Vote::Unknown, 1488),
+    ] {
+        let now = at(sent + 1);
+        hold.handle_extended(NodeId(node), at(sent), Ttl::from_millis(ms), vote, now);
+        assert_eq!(hold.deadline(now), Some(at(until)), "{node} {sent}");
+    }
+}
+
+#[test]
+fn a_denied_extension_takes_the_node_away() {
+    let mut hold = held();
+    hold.extended(1, 500, 501, Vote::Denied);
+    assert_eq!(hold.deadline(at(501)), None);
+    assert_eq!(hold.poll_end(at(501)), Some(EndReason::Denied));
+}
+
+/// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before.
+/// The bug: the lock was lost, although nobody else could get it.
+#[test]
+fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
+    let mut hold = held();
+    hold.handle_state_loss(NodeId(1), at(400));
+    hold.extended(1, 500, 501, Vote::Denied);
+    hold.extended(0, 500, 501, Vote::Granted);
+    assert_eq!(hold.deadline(at(501)), Some(at(988)));
+    assert_eq!(hold.last_vote(NodeId(1), at(501)), Vote::Denied);
+    assert_eq!(hold.clone().poll_end(at(988)), Some(EndReason::Denied));
+    // It gets the key again, which is then removed by hand.
+    assert!(hold.try_begin_restore(NodeId(1), Epoch::FIRST, at(510)));
+    hold.handle_restored(NodeId(1), at(510), Vote::Granted, at(511));
+    assert_eq!(hold.deadline(at(512)), Some(at(1488)));
+    hold.handle_state_loss(NodeId(1), at(400));
+    hold.extended(1, 520, 521, Vote::Denied);
+    assert_eq!(hold.deadline(at(521)), None);
+}
+
+#[test]
+fn a_forgotten_extension_counts_for_no_longer_than_a_quarantine() {
+    let mut hold = of_exact_clocks(1, QuorumSize::Majority);
+    hold.has(0, 0, 60_000);
+    hold.handle_state_loss(NodeId(0), at(1));
+    hold.extended(0, 2, 3, Vote::Denied);
+    assert_eq!(hold.deadline(at(3)), Some(at(20_000)));
+}
+
+#[test]
+fn a_grant_in_quarantine_counts_from_its_first_renewal_on_and_is_released() {
+    let mut hold = asked(3, FenceProposal::Off);
+    hold.handle_no_vote(NodeId(1));
+    hold.granted(0, RaiseOutcome::NoToken);
+    hold.granted(1, RaiseOutcome::NoToken);
+    assert_eq!(hold.vote_tally().decision(), Decision::Pending);
+    assert_eq!(hold.deadline(at(1)), None, "one of three counts");
+    let released = hold.clone().releases();
+    assert_eq!(released[1], (NodeId(1), SetStatus::Answered));
+    hold.granted(2, RaiseOutcome::NoToken);
+    assert_eq!(hold.deadline(at(1)), Some(at(988)));
+    hold.extended(1, 500, 501, Vote::Granted);
+    hold.extended(2, 500, 501, Vote::Denied);
+    assert_eq!(hold.deadline(at(501)), Some(at(988)), "nodes 0 and 1");
+}
+
+#[test]
+fn released_wherever_the_key_may_be() {
+    let mut hold = proposed(4, FenceProposal::Off);
+    // Node 3 was down, so nothing was ever sent to it.
+    for (node, vote) in [(0, Vote::Granted), (1, Vote::Denied), (2, Vote::Unknown)] {
+        hold.handle_queued(NodeId(node), Epoch::FIRST);
+        hold.handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, at(1));
+    }
+    let released = [
+        (NodeId(0), SetStatus::Answered),
+        (NodeId(2), SetStatus::Unanswered(Epoch::FIRST)),
+    ];
+    assert_eq!(hold.releases(), released);
+}
+
+/// Node 2 answers that it lacks the key, and the key is set there again.
+fn restored(epoch: Epoch, vote: Vote) -> LeaseState {
+    let mut hold = held();
+    hold.extended(2, 500, 501, Vote::Denied);
+    assert!(hold.try_begin_restore(NodeId(2), epoch, at(510)));
+    hold.handle_restored(NodeId(2), at(510), vote, at(511));
+    hold
+}
+
+#[test]
+fn a_restored_key_counts_from_its_own_confirmation_on() {
+    let mut hold = restored(Epoch::FIRST, Vote::Granted);
+    assert_eq!(hold.deadline(at(512)), Some(at(988)), "one lives longer");
+    hold.extended(0, 520, 521, Vote::Denied);
+    assert_eq!(hold.deadline(at(521)), Some(at(988)), "1 and 2");
+    let unknown = restored(Epoch::FIRST, Vote::Unknown);
+    assert_eq!(unknown.last_vote(NodeId(2), at(512)), Vote::Denied);
+}
+
+#[test]
+fn a_restored_key_does_not_revive_the_lock() {
+    let mut hold = held();
+    for node in [0, 1, 2].map(NodeId) {
+        assert!(hold.try_begin_restore(node, Epoch::FIRST, at(980)));
+    }
+    for node in [0, 1, 2].map(NodeId) {
+        hold.handle_restored(node, at(980), Vote::Granted, at(990));
+    }
+    assert_eq!(hold.deadline(at(991)), None);
+}
+
+/// The first SET was never answered, and its connection is gone. A stopped node may run that SET at
+/// any time, even after it has answered the second one.
+#[test]
+fn a_stray_key_is_released_whatever_the_node_answers_later() {
+    for (epoch, vote, status) in [
+        (Epoch::FIRST.next(), Vote::Granted, SetStatus::Stray),
+        (Epoch::FIRST.next(), Vote::Denied, SetStatus::Stray),
+        (Epoch::FIRST.next(), Vote::Unknown, SetStatus::Stray),
+        (Epoch::FIRST, Vote::Granted, SetStatus::Answered),
+        // Some of several keys may be there.
+        (Epoch::FIRST, Vote::Denied, SetStatus::Answered),
+    ] {
+        let released = restored(epoch, vote).releases();
+        assert!(released.contains(&(NodeId(2), status)), "{vote:?}");
+    }
+}
+
+fn of_exact_clocks(nodes: usize, size: QuorumSize) -> LeaseState {
+    let quorum = Quorum::new(nodes, size).unwrap();
+    LeaseState::exact(quorum, TTL, FenceProposal::Off, at(0))
+}
+
+impl LeaseState {
+    /// The node has the key from `sent` for `ms`.
+    fn has(&mut self, node: usize, sent: u64, ms: u64) {
+        let ttl = Ttl::from_millis(ms);
+        self.count_grant(NodeId(node), at(sent), at(sent), ttl);
+    }
+}
+
+/// Two tasks of ours asked the node, and the answer to the earlier command was handled last.
+/// The bug: the grant counted again.
+#[test]
+fn a_grant_from_before_a_denial_does_not_count() {
+    let mut hold = of_exact_clocks(1, QuorumSize::Majority);
+    hold.extended(0, 7, 8, Vote::Denied);
+    hold.has(0, 6, 10);
+    assert_eq!(hold.quorum_deadline(NOW), None);
+    assert_eq!(hold.last_vote(NodeId(0), NOW), Vote::Denied);
+    hold.has(0, 8, 10);
+    assert_eq!(
+        hold.quorum_deadline(NOW),
+        Some(at(18)),
+        "it got the key again"
+    );
+}
+
+proptest! {
+    /// The deadline is the latest time that some subset of q nodes guarantees, and no later.
+    #[test]
+    fn the_deadline_is_what_the_best_q_nodes_guarantee(
+        nodes in prop::collection::vec(prop::option::of(0u64..1_000_000), 1..=7),
+        above_majority in 0usize..4,
+    ) {
+        let n = nodes.len();
+        let q = (n / 2 + 1 + above_majority).min(n);
+        let mut hold = of_exact_clocks(n, QuorumSize::Exactly(q));
+        for (i, ms) in nodes.iter().enumerate() {
+            if let Some(ms) = ms {
+                hold.has(i, *ms, 0);
+            }
+        }
+        // In every subset of q nodes, all hold the token until the earliest of their deadlines.
+        let best = (0u32..1 << n)
+            .filter(|subset| subset.count_ones() as usize == q)
+            .filter_map(|subset| {
+                (0..n).filter(|i| subset >> i & 1 == 1).map(|i| nodes[i]).min().flatten()
+            })
+            .max();
+        prop_assert_eq!(hold.quorum_deadline(NOW), best.map(at));
+    }
+
+    #[test]
+    fn a_grant_never_shortens(sent in prop::collection::vec((0u64..1000, 0u64..1000), 1..20)) {
+        let mut hold = of_exact_clocks(1, QuorumSize::Majority);
+        let mut highest = None;
+        for (sent, ms) in sent {
+            hold.has(0, sent, ms);
+            highest = highest.max(Some(at(sent + ms)));
+            prop_assert_eq!(hold.quorum_deadline(NOW), highest);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The protocol of [redlock-quorum](https://docs.rs/redlock-quorum) as state machines without IO.
+//!
+//! **This crate is internal.** `redlock-quorum` depends on an exact version of it, and any release
+//! may change any item. Programs use `redlock-quorum`.
+//!
+//! | state machine | decides |
+//! |---|---|
+//! | [`LeaseState`] | when one lock is won, until when it is valid, and when it is renewed or lost |
+//! | [`WaiterState`] | what one waiter does next |
+//! | [`EligibilityState`] | whose votes count |
+//!
+//! The crate has no async code, mutex or atomic. It reads no clock, draws no random numbers and
+//! does not log: time and randomness are arguments, so tests and models control both.
+
+#![allow(
+    missing_docs,
+    rustdoc::private_intra_doc_links,
+    clippy::new_without_default,
+    reason = "items are public only for redlock-quorum"
+)]
+
+mod eligibility;
+mod lease;
+#[cfg(test)]
+mod models;
+#[cfg(any(test, feature = "test-util"))]
+mod test_util;
+pub mod types;
+mod votes;
+mod wait;
+
+pub use crate::types::NodeSet;
+pub use eligibility::{
+    active_quorums::ActiveQuorums,
+    clock_history::ClockReading,
+    clock_jumps::ClockJumps,
+    events::{Action, CloseReason, ConnectionId, Effects, Event},
+    intervals::{ANNOUNCED_TTL_MAX, LONGEST_LEASE, observation_interval, quarantine_length},
+    membership::{ChangeProgress, Membership, MembershipRefusal},
+    node_record::{Durability, NodeRecord},
+    other_clients::{ListInUse, OtherClients},
+    probe::{ProbePlan, ProbeResult},
+    quarantine::{NodeView, RestartGuard},
+    record_codec,
+    server::{ProcessId, ServerIdentity, ServerReport, SlotState, StorageFacts},
+    snapshot::{EligibilitySettings, Snapshot, VoteRefusal},
+    state::{EligibilityState, WRITE_TRIES_MAX},
+};
+#[cfg(test)]
+pub(crate) use eligibility::{
+    clock_offsets::ClockOffset,
+    fixtures,
+    node_record::{Observation, RecordVersion, StateLoss},
+    quarantine::{VotePurpose, is_announced_to_all},
+};
+pub use lease::{
+    drift::Drift,
+    fencing::{RaiseOutcome, ScoreTooHigh, TOKEN_MAX, propose_token, token_above_scores},
+    renewal::{RenewalState, stagger_fraction},
+    state::{AttemptStep, EndReason, FenceProposal, LeaseState, LeaseTerms, SetStatus},
+    wall_clock_check,
+};
+pub use votes::{
+    quorum::{ListQuorum, NODES_MAX, Quorum, QuorumError, QuorumSize},
+    round::{Decision, Round, RoundFailure, Vote},
+};
+pub use wait::backoff::{POLL_INTERVAL, RetryDecision, RetryPolicy, Strategy};
+pub use wait::polling::{QUEUE_TTL, SLOW_QUEUE_TTL, SLOW_RANK};
+pub use wait::queue_node::{QueueNodeHealth, nodes_to_notify, rendezvous_hash};
+pub use wait::queues::{QueueMessage, WaitQueues};
+pub use wait::state::{
+    Attempt, RegisterOutcome, Registration, RetryableFailure, Role, SleepWatch, WaitMode, WaitStep,
+    WaitTerms, WaiterState,
+};

@@ -1,0 +1,427 @@
+//! The scenarios in which the restart guard model is checked.
+
+use super::super::{
+    self as models, BOUNDS, Bounds, assert_finds_counterexample, assert_no_counterexample,
+    assert_votes_return, cases_for_this_build,
+};
+use super::{
+    ClientGoal, ClientSpec, DataLoss, Fault, InitialHistory, NODES, ONE_HOLDER, Persistence,
+    Renewals, RestartGuardModel, Rule, Step,
+};
+
+const LOCK: ClientGoal = ClientGoal::LockAfterSeeingAll;
+const ALL_NODES: [usize; NODES] = [0, 1, 2];
+
+fn client_reaching_all_nodes(ttl: u8, aim: ClientGoal) -> ClientSpec {
+    ClientSpec {
+        ttl,
+        reaches: ALL_NODES.to_vec(),
+        goal: aim,
+    }
+}
+
+/// The first client has seen all nodes, and holds the lock on nodes 0 and 1. The other clients
+/// start afterwards.
+fn base_scenario(rule: Rule, menu: &[Fault]) -> RestartGuardModel {
+    RestartGuardModel {
+        rule,
+        steps: 4,
+        possible_faults: menu.iter().copied().chain([Fault::Observe(2, 1)]).collect(),
+        config: Persistence::Durable,
+        initial_history: InitialHistory::LongAgo,
+        all_nodes_local: false,
+        // The third client may observe node 1 at any time before the second client starts.
+        clients: vec![
+            client_reaching_all_nodes(2, LOCK),
+            client_reaching_all_nodes(2, LOCK),
+            client_reaching_all_nodes(2, ClientGoal::ObserveOnly),
+        ],
+        renewals: Renewals::No,
+        has_side_connection: false,
+        checks_liveness: false,
+        setup_steps: vec![
+            Step::StartAttempt(0),
+            Step::Execute(0, 0),
+            Step::Execute(0, 1),
+        ],
+    }
+}
+
+/// A fault in which node 1 restarts as a server that persists every write.
+fn durable_restart_fault(lost: DataLoss) -> Fault {
+    Fault::Restart(1, lost, Persistence::Durable)
+}
+
+/// The node loses all data, is observed, and restarts once more with its data.
+fn wiped_then_restarted(rule: Rule) -> RestartGuardModel {
+    base_scenario(
+        rule,
+        &[
+            durable_restart_fault(DataLoss::All),
+            durable_restart_fault(DataLoss::Nothing),
+        ],
+    )
+}
+
+/// The server is not durable at first, but is durable when it is observed after a restart. The
+/// record survives the restart, but the locks do not.
+fn node_becomes_durable(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
+        config: Persistence::NotDurable,
+        ..base_scenario(
+            rule,
+            &[
+                durable_restart_fault(DataLoss::Locks),
+                durable_restart_fault(DataLoss::Nothing),
+            ],
+        )
+    }
+}
+
+/// A replica attaches to a durable master and takes its place before any client has observed it
+/// again.
+fn replica_promoted(rule: Rule) -> RestartGuardModel {
+    base_scenario(rule, &[Fault::AttachReplica(1), Fault::PromoteReplica(1)])
+}
+
+/// A wiped node gets its first replica, and may restart.
+fn replica_attached_to_wiped_node(rule: Rule) -> RestartGuardModel {
+    let lost = durable_restart_fault(DataLoss::All);
+    RestartGuardModel {
+        steps: 3,
+        ..base_scenario(
+            rule,
+            &[
+                lost,
+                Fault::AttachReplica(1),
+                durable_restart_fault(DataLoss::Nothing),
+            ],
+        )
+    }
+}
+
+/// A node that was declared new restarts, and loses its locks or all its data.
+fn declared_new_node_loses_data(rule: Rule) -> RestartGuardModel {
+    let lost = [DataLoss::Locks, DataLoss::All]
+        .map(|lost| Fault::Restart(1, lost, Persistence::NotDurable));
+    RestartGuardModel {
+        config: Persistence::NotDurable,
+        initial_history: InitialHistory::DeclaredNew,
+        ..base_scenario(rule, &lost)
+    }
+}
+
+/// Another long-running server replaces node 1, and later the original server returns.
+fn server_replaced(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
+        steps: 6,
+        ..base_scenario(
+            rule,
+            &[Fault::ReplaceServer(1, 3), Fault::ReplaceServer(1, 1)],
+        )
+    }
+}
+
+/// Another server replaces node 1, as in `server_replaced`, but it has served as that node before.
+fn servers_alternate(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
+        initial_history: InitialHistory::AlternatingServers,
+        ..server_replaced(rule)
+    }
+}
+
+/// The holder has a longer TTL than the next client, which may have observed some nodes before.
+fn holder_with_longer_ttl(rule: Rule) -> RestartGuardModel {
+    let mut model = base_scenario(rule, &[durable_restart_fault(DataLoss::All)]);
+    model.possible_faults.truncate(1);
+    model
+        .possible_faults
+        .extend(ALL_NODES.map(|node| Fault::Observe(1, node)));
+    model.clients = vec![
+        client_reaching_all_nodes(3, LOCK),
+        client_reaching_all_nodes(1, LOCK),
+    ];
+    model
+}
+
+/// The second client observed a node before the holder started, and cannot observe that node again
+/// when it tries to acquire the lock.
+fn client_with_stale_observation(rule: Rule) -> RestartGuardModel {
+    let mut model = holder_with_longer_ttl(rule);
+    model.clients[0] = ClientSpec {
+        ttl: 3,
+        reaches: vec![0, 1],
+        goal: ClientGoal::Lock,
+    };
+    model.clients[1] = ClientSpec {
+        ttl: 1,
+        reaches: vec![1, 2],
+        goal: LOCK,
+    };
+    model
+        .setup_steps
+        .splice(0..0, [Step::Inject(Fault::Observe(1, 0)), Step::TimePasses]);
+    model
+}
+
+/// The node restarts, is observed, and then restarts from an older snapshot.
+fn old_snapshot_loaded(rule: Rule) -> RestartGuardModel {
+    let kept = durable_restart_fault(DataLoss::Nothing);
+    let mut model = base_scenario(rule, &[Fault::LoadSnapshot(1)]);
+    // The holder starts after the node's first restart.
+    model.possible_faults.extend([Fault::SaveSnapshot(1), kept]);
+    let before = [Step::Inject(Fault::SaveSnapshot(1)), Step::Inject(kept)];
+    model.setup_steps.splice(0..0, before);
+    model
+}
+
+/// Both nodes that granted the lock restart. The holder renews its lease, and restores the key on
+/// the nodes that have lost it.
+fn holder_restores_keys(rule: Rule) -> RestartGuardModel {
+    let lost = [0, 1].map(|node| Fault::Restart(node, DataLoss::All, Persistence::NotDurable));
+    let mut model = RestartGuardModel {
+        config: Persistence::NotDurable,
+        renewals: Renewals::Yes,
+        ..base_scenario(rule, &lost)
+    };
+    model.possible_faults.truncate(lost.len());
+    model
+}
+
+/// A server is replaced while the holder has an unseen node, and so has announced an incomplete
+/// voter set.
+fn holder_with_unseen_node(rule: Rule) -> RestartGuardModel {
+    let mut model = base_scenario(rule, &[Fault::ReplaceServer(1, 3)]);
+    model.initial_history = InitialHistory::AlternatingServers;
+    model.clients[0] = ClientSpec {
+        ttl: 2,
+        reaches: vec![1, 2],
+        goal: ClientGoal::Lock,
+    };
+    model.setup_steps = vec![
+        Step::StartAttempt(0),
+        Step::Execute(0, 1),
+        Step::Execute(0, 2),
+    ];
+    model
+}
+
+/// All servers are local and have no persistence, and all of them restart.
+fn local_servers_restart(rule: Rule) -> RestartGuardModel {
+    let restarts =
+        ALL_NODES.map(|node| Fault::Restart(node, DataLoss::All, Persistence::NotDurable));
+    RestartGuardModel {
+        config: Persistence::NotDurable,
+        all_nodes_local: true,
+        ..base_scenario(rule, &restarts)
+    }
+}
+
+/// All servers are local, and restart from snapshots that were taken before the lock was acquired.
+fn local_servers_load_snapshots(rule: Rule) -> RestartGuardModel {
+    let restarts =
+        ALL_NODES.map(|node| Fault::Restart(node, DataLoss::Locks, Persistence::NotDurable));
+    let mut model = local_servers_restart(rule);
+    model.possible_faults.splice(..restarts.len(), restarts);
+    model
+}
+
+/// All servers are local, and are flushed before the next client starts. The flushes are part of
+/// the setup, because no client could detect a flush between an observation and a grant.
+fn local_servers_flushed(rule: Rule) -> RestartGuardModel {
+    let flushes = ALL_NODES.map(Fault::Flush);
+    let mut model = RestartGuardModel {
+        possible_faults: flushes.into(),
+        steps: 6,
+        ..local_servers_restart(rule)
+    };
+    model.setup_steps.extend(flushes.map(Step::Inject));
+    model
+        .possible_faults
+        .extend(ALL_NODES.map(|node| Fault::Observe(1, node)));
+    model
+}
+
+/// All servers are local, and another server takes over the address of one node.
+fn local_server_replaced(rule: Rule) -> RestartGuardModel {
+    RestartGuardModel {
+        all_nodes_local: true,
+        ..server_replaced(rule)
+    }
+}
+
+/// All servers are local, and an unused server takes over the address of one node. The next client
+/// cannot reach the node whose record would reveal the holder.
+fn local_server_replaced_by_unused(rule: Rule) -> RestartGuardModel {
+    let mut model = RestartGuardModel {
+        all_nodes_local: true,
+        ..base_scenario(rule, &[Fault::ReplaceServer(1, 3)])
+    };
+    model.initial_history = InitialHistory::WithUnusedServer;
+    model.clients = [[1, 2], [0, 1]]
+        .map(|meets| ClientSpec {
+            ttl: 2,
+            reaches: meets.into(),
+            goal: ClientGoal::Lock,
+        })
+        .into();
+    model.possible_faults.truncate(1);
+    model.setup_steps = vec![
+        Step::StartAttempt(0),
+        Step::Execute(0, 1),
+        Step::Execute(0, 2),
+    ];
+    model
+}
+
+/// The second client has two connections to a node that loses data. It has observed all nodes, and
+/// may observe `observable` once more each, at any time before its attempt. The node's record is
+/// due for an update, so the second connection also writes.
+fn two_connections(rule: Rule, lost: DataLoss, observable: &[usize]) -> RestartGuardModel {
+    let mut model = RestartGuardModel {
+        steps: 1,
+        config: Persistence::NotDurable,
+        has_side_connection: true,
+        possible_faults: vec![Fault::Restart(1, lost, Persistence::NotDurable)],
+        ..base_scenario(rule, &[])
+    };
+    model.clients.truncate(2);
+    model.clients[1].goal = ClientGoal::LockWithoutObserving;
+    let observe = |node: &usize| Fault::Observe(1, *node);
+    model.possible_faults.extend(observable.iter().map(observe));
+    let steps = |nodes: &'static [usize]| nodes.iter().map(observe).map(Step::Inject);
+    model.setup_steps.extend(steps(&[0, 1, 2, 0, 1, 2]));
+    model.setup_steps.push(Step::TimePasses);
+    model.setup_steps.extend(steps(&[0, 2]));
+    model
+}
+
+fn two_connections_to_restarted_node(rule: Rule) -> RestartGuardModel {
+    two_connections(rule, DataLoss::Locks, &[1])
+}
+
+fn two_connections_to_wiped_node(rule: Rule) -> RestartGuardModel {
+    two_connections(rule, DataLoss::All, &ALL_NODES)
+}
+
+type Scenario = (&'static str, fn(Rule) -> RestartGuardModel);
+
+const SCENARIOS: [Scenario; 19] = [
+    (
+        "restarts, two connections",
+        two_connections_to_restarted_node,
+    ),
+    ("restarts, a promotion", replica_promoted),
+    ("restarts, an old file is loaded", old_snapshot_loaded),
+    (
+        "restarts, a wiped node restarts twice",
+        wiped_then_restarted,
+    ),
+    (
+        "restarts, a weak node becomes durable",
+        node_becomes_durable,
+    ),
+    (
+        "restarts, a replica attaches to a wiped node",
+        replica_attached_to_wiped_node,
+    ),
+    (
+        "restarts, a declared node forgets",
+        declared_new_node_loses_data,
+    ),
+    (
+        "restarts, another server at the address, and back",
+        server_replaced,
+    ),
+    ("restarts, servers that take turns", servers_alternate),
+    (
+        "restarts, a holder that has not met all nodes",
+        holder_with_unseen_node,
+    ),
+    ("restarts, clients with other TTLs", holder_with_longer_ttl),
+    (
+        "restarts, a client that cannot look again",
+        client_with_stale_observation,
+    ),
+    ("restarts, a holder renews and heals", holder_restores_keys),
+    (
+        "restarts, all servers of this machine",
+        local_servers_restart,
+    ),
+    (
+        "restarts, all servers of this machine load snapshots",
+        local_servers_load_snapshots,
+    ),
+    (
+        "restarts, all servers of this machine are flushed",
+        local_servers_flushed,
+    ),
+    (
+        "restarts, another server at an address of this machine",
+        local_server_replaced,
+    ),
+    (
+        "restarts, an idle server at an address of this machine",
+        local_server_replaced_by_unused,
+    ),
+    (
+        "restarts, two connections to a wiped node",
+        two_connections_to_wiped_node,
+    ),
+];
+
+#[test]
+fn no_two_leases_overlap_whatever_nodes_forget() {
+    for (name, model) in cases_for_this_build(3, &SCENARIOS) {
+        assert_no_counterexample(
+            name,
+            &model(Rule::Shipped),
+            &[ONE_HOLDER],
+            models::NO_STATE_LIMIT,
+        );
+    }
+}
+
+#[test]
+fn votes_return_whatever_nodes_forget() {
+    for (name, model) in cases_for_this_build(1, &SCENARIOS) {
+        let model = RestartGuardModel {
+            checks_liveness: true,
+            ..model(Rule::Shipped)
+        };
+        assert_votes_return(name, &model);
+    }
+}
+
+#[test]
+fn each_rule_is_needed() {
+    if BOUNDS == Bounds::Full {
+        // In this scenario, other rules compensate for the omitted rule.
+        let wiped = wiped_then_restarted(Rule::ReplacementNotNoticed);
+        assert_no_counterexample(
+            "restarts, wiped, and no lists",
+            &wiped,
+            &[ONE_HOLDER],
+            models::NO_STATE_LIMIT,
+        );
+    }
+    let models = [
+        replica_promoted(Rule::PromotionIgnored),
+        two_connections_to_restarted_node(Rule::LateObservationTrusted),
+        replica_promoted(Rule::QuarantineTooShort),
+        node_becomes_durable(Rule::DurabilityAssumed),
+        server_replaced(Rule::ReplacementNotNoticed),
+        declared_new_node_loses_data(Rule::DeclarationKept),
+        old_snapshot_loaded(Rule::RollbackNotNoticed),
+        wiped_then_restarted(Rule::RecreatedRecordTrusted),
+        holder_with_longer_ttl(Rule::OwnTtlOnly),
+        client_with_stale_observation(Rule::TtlNotReadAgain),
+        local_servers_restart(Rule::YoungProcessTrusted),
+        local_servers_load_snapshots(Rule::YoungProcessTrusted),
+        local_servers_flushed(Rule::FlushedTreatedAsUnused),
+    ];
+    for model in cases_for_this_build(1, &models) {
+        let name = format!("restarts, {:?}", model.rule);
+        assert_finds_counterexample(&name, model.clone(), &[ONE_HOLDER]);
+    }
+}

@@ -1,0 +1,54 @@
+//! The token label that records how the work under a lock ended, when the holder leaves the lock's
+//! keys to expire. As part of the token, the label stays on a node exactly as long as the key does.
+
+use std::fmt;
+
+/// The parsed token label of a lock whose work has ended, and whose keys were left to expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EndedLabel<'a> {
+    /// When the work ended by the holder's clock, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The exit code of a command; `None` for other work.
+    pub exit_code: Option<u8>,
+    /// The owner label of the lock while it was held.
+    pub owner: &'a str,
+}
+
+const PREFIX: &str = "ended:";
+
+impl<'a> EndedLabel<'a> {
+    /// Parses the label of a token; `None` if it is not an `ended:` label.
+    pub fn parse(label: &'a str) -> Option<Self> {
+        let mut parts = label.strip_prefix(PREFIX)?.splitn(3, ':');
+        let at_ms = parts.next()?.parse().ok()?;
+        let exit_code = match parts.next()? {
+            "" => None,
+            code => Some(code.parse().ok()?),
+        };
+        Some(Self {
+            at_ms,
+            exit_code,
+            owner: parts.next()?,
+        })
+    }
+}
+
+/// Formats the label that replaces the owner label in the token. Older clients display it as the
+/// owner.
+impl fmt::Display for EndedLabel<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            at_ms,
+            exit_code,
+            owner,
+        } = self;
+        write!(f, "{PREFIX}{at_ms}:")?;
+        if let Some(code) = exit_code {
+            write!(f, "{code}")?;
+        }
+        write!(f, ":{owner}")
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! The settings of the restart guard and the clock guard, a node's persistence, and the causes of a quarantine.
+
+use std::fmt;
+
+/// Whether the restart guard or the clock guard is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum GuardMode {
+    On,
+    Off,
+}
+
+/// What a client may assume about nodes that show no sign of earlier use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewNodeAssumption {
+    /// Assume nothing: the nodes may have been used and have lost their data.
+    Unknown,
+    /// The user guarantees that no client holds locks on these nodes.
+    HoldNoLocks,
+}
+
+/// Whether to accept votes from a node that can evict locks when its memory is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Eviction {
+    Refused,
+    Allowed,
+}
+
+/// Whether a node's acknowledged writes survive a crash of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Persistence {
+    /// All writes survive: the node has an append-only file with `appendfsync always`, which also
+    /// applies while the file is rewritten.
+    Durable,
+    /// Some acknowledged writes may be lost.
+    Weak,
+    /// The persistence is unknown, because the client may not use `CONFIG GET` on the node.
+    NotTold,
+}
+
+/// Why a node is in quarantine. The node may lack locks that clients hold, so its grants do not
+/// count until these locks have expired.
+///
+/// In the variants, "recently" means within the length of one quarantine: the longest lease, plus
+/// its allowance for clock drift, plus 2 s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum QuarantineCause {
+    /// The node persists every write, but has no record of earlier clients: the node is new, or has
+    /// lost its data. For a new node, `redlock init` ends the quarantine.
+    NewOrWiped,
+    /// The node is new or restarted recently, and is not configured to persist every write, as it
+    /// would with `appendfsync always`.
+    NotDurable,
+    /// The node is new or restarted recently, and the client may not use `CONFIG GET` to check
+    /// whether every write is persisted.
+    DurabilityUnknown,
+    /// The node restarted recently. It persists every write now, but was not known to do so before
+    /// the restart, or it has replicas.
+    Restarted,
+    /// The node was a replica until recently. Replication is asynchronous, so the node may lack
+    /// locks of the old master.
+    Promoted,
+    /// Clients used another server in place of this node until recently, and may hold locks there:
+    /// the node's address now leads to another server, or the node list has changed.
+    Replaced,
+    /// The node's data is older than what clients have seen on the node: a backup or an old file
+    /// was loaded.
+    RolledBack,
+    /// The node has evicted keys recently, and locks may have been among them.
+    Evicted,
+    /// The node's clock recently ran ahead by more than the drift: the clock was stepped, or is too
+    /// fast. The node may have expired locks early.
+    Stepped,
+    /// It is not known yet whether the node's clock was stepped recently. This version of the
+    /// library never imposes a quarantine for this cause.
+    ClockUnknown,
+}
+
+impl QuarantineCause {
+    /// Advice for the operator of a node that is in quarantine for this cause.
+    #[must_use]
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::NewOrWiped => {
+                "Wait for that time; then it votes again. If it is neither new nor emptied, correct where its name leads. Only if it \
+                 is new and nobody can hold a lock on it: redlock init."
+            }
+            Self::NotDurable => {
+                "Wait for that time; then it votes again. Run redlock init only at the first set-up, never after a restart. \
+                 A single server with appendonly yes and appendfsync always keeps its vote over restarts."
+            }
+            Self::DurabilityUnknown => {
+                "Wait for that time; then it votes again. Run redlock init only at the first set-up, never after a restart. \
+                 Permit CONFIG GET to the user."
+            }
+            Self::Restarted | Self::Promoted => {
+                "Wait for that time; then it votes again. A single server with appendonly yes and appendfsync always keeps \
+                 its vote over restarts."
+            }
+            Self::Replaced => {
+                "If its name leads to another server on the hosts of these clients, correct the name where it is wrong: redlock \
+                 doctor says on each host where it leads. Otherwise wait until no client uses the other server any more, and then \
+                 for that time: redlock members names them. Only if nobody can hold a lock there: redlock nodes forget."
+            }
+            Self::RolledBack => {
+                "Wait for that time; then it votes again. Load no backups into lock nodes."
+            }
+            Self::Evicted => {
+                "Wait for that time; then it votes again. See that maxmemory-policy is noeviction in its redis.conf as well, or in \
+                 the service's parameters."
+            }
+            Self::Stepped => "Wait for that time; then it votes again. See that NTP runs on it.",
+            Self::ClockUnknown => "Wait for that time; then it votes again.",
+        }
+    }
+}
+
+impl fmt::Display for QuarantineCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NewOrWiped => "it is new or has lost its data; where it is new, `redlock init` says so",
+            Self::NotDurable => {
+                "it is new, or it restarted and may have forgotten locks; `appendfsync always` keeps them"
+            }
+            Self::DurabilityUnknown => {
+                "it is new, or it restarted and may have forgotten locks; permission for `CONFIG GET` would tell"
+            }
+            Self::Restarted => {
+                "it restarted and may have forgotten locks; it was not known to keep every write, or has replicas"
+            }
+            Self::Promoted => "it was promoted, or restarted from a snapshot, and may lack locks",
+            Self::Replaced => "clients used another server in its place not long ago, and may hold locks there",
+            Self::RolledBack => "its data is older than what clients have met: a backup or an old file was loaded",
+            Self::Evicted => "it has evicted keys, and locks may have been among them",
+            Self::Stepped => "its clock ran ahead by more than the drift, and may have ended locks early",
+            Self::ClockUnknown => "nothing tells yet whether its clock was stepped while locks were held",
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! The value read from a lock's key, which may be any bytes written by any client.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use super::{EndedLabel, LeaderLabel};
+
+/// The UUID versions that begin with a timestamp: `UUID_VERSION_TIMESTAMPED` marks a token with an
+/// owner label, and `UUID_VERSION_CUSTOM_VALUE` a token with a caller-supplied value.
+const UUID_VERSION_TIMESTAMPED: usize = uuid::Version::SortRand as usize;
+const UUID_VERSION_CUSTOM_VALUE: usize = uuid::Version::Custom as usize;
+/// The start of the year 2200 in milliseconds since 1970: the bound for a plausible timestamp in a
+/// token.
+const YEAR_2200_MS: u128 = 7_258_118_400_000;
+
+/// The value of a lock's key. This library writes text, but some implementations write random
+/// bytes, so two values that print alike may still belong to different owners.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct LockValue(Arc<[u8]>);
+
+impl LockValue {
+    pub fn new(value: &[u8]) -> Self {
+        Self(value.into())
+    }
+
+    /// The exact value, for comparison.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The label part of the value, if the value has the format of our tokens; otherwise `None`.
+    pub fn label(&self) -> Option<&str> {
+        let (label, random) = std::str::from_utf8(&self.0).ok()?.rsplit_once(':')?;
+        (random.len() == 32).then_some(label)
+    }
+
+    /// The custom value that the owner supplied; `None` for a lock without one.
+    pub fn custom_value(&self) -> Option<&str> {
+        self.label().filter(|_| {
+            self.uuid()
+                .is_some_and(|id| id.get_version_num() == UUID_VERSION_CUSTOM_VALUE)
+        })
+    }
+
+    /// How the work under the lock ended, if the holder has left the keys to expire; `None` while
+    /// the work continues.
+    pub fn ended_label(&self) -> Option<EndedLabel<'_>> {
+        // A custom value may be any text, even one that looks like an `ended:` label.
+        let is_ours = self.custom_value().is_none();
+        self.label().filter(|_| is_ours).and_then(EndedLabel::parse)
+    }
+
+    fn uuid(&self) -> Option<uuid::Uuid> {
+        let id = uuid::Uuid::try_parse_ascii(&self.0[self.label()?.len() + 1..]).ok()?;
+        // Clients of 0.1.0 write random digits instead of a UUID, so check that the UUID is
+        // plausible.
+        let is_one =
+            id.get_variant() == uuid::Variant::RFC4122 && id.as_u128() >> 80 < YEAR_2200_MS;
+        is_one.then_some(id)
+    }
+
+    /// When the owner requested the lock, in milliseconds since 1970 by the owner's clock; `None`
+    /// if the value has no timestamp.
+    pub fn requested_at_ms(&self) -> Option<u64> {
+        let id = self.uuid().filter(|id| {
+            [UUID_VERSION_TIMESTAMPED, UUID_VERSION_CUSTOM_VALUE].contains(&id.get_version_num())
+        })?;
+        u64::try_from(id.as_u128() >> 80).ok()
+    }
+
+    /// The owner in readable form: the owner label of one of our tokens, a leader's own value, or
+    /// else the whole value.
+    ///
+    /// Printable text is returned unchanged. In any other value, control characters are escaped as
+    /// `\u{1b}`, invalid UTF-8 bytes as `\xff`, and backslashes as `\\`, because text that another
+    /// client wrote must not control a terminal.
+    pub fn readable_owner(&self) -> String {
+        match std::str::from_utf8(&self.0) {
+            Ok(text) if !text.chars().any(char::is_control) => {
+                if let Some(ended) = self.ended_label() {
+                    return ended.owner.to_owned();
+                }
+                let label = self.label().unwrap_or(text);
+                LeaderLabel::parse(label)
+                    .map_or(label, |leader| leader.value)
+                    .to_owned()
+            }
+            Ok(_) | Err(_) => escape_unprintable(&self.0),
+        }
+    }
+}
+
+fn escape_unprintable(value: &[u8]) -> String {
+    let mut shown = String::new();
+    for chunk in value.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if c.is_control() || c == '\\' {
+                shown.extend(c.escape_debug());
+            } else {
+                shown.push(c);
+            }
+        }
+        for byte in chunk.invalid() {
+            let _ = write!(shown, "\\x{byte:02x}");
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests;

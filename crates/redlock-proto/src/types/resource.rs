@@ -1,0 +1,144 @@
+//! The resource: the name of a lock, and the Redis key that is derived from it.
+
+use std::fmt::Write as _;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use super::{INTERNAL_PREFIX, KeyPrefix};
+
+/// The maximum length of a resource name in bytes. Each name becomes a Redis key on every node and
+/// takes memory there.
+const RESOURCE_BYTES_MAX: usize = 512;
+
+/// A lockable resource, which has one wait queue and one sequence of fencing tokens. Its Redis key
+/// is the client's prefix followed by the unchanged name. Resources are equal if their keys are.
+#[derive(Clone, Debug)]
+pub struct Resource {
+    key: Arc<str>,
+    prefix_bytes: usize,
+    /// The keys of the slots, if the resource is a semaphore.
+    slots: Option<Arc<[Arc<str>]>>,
+}
+
+/// The prefix of a semaphore's key. While a permit is held, that key stores the number of permits,
+/// for people who inspect the node.
+const SEMAPHORE: &str = "semaphore:";
+/// The prefix of a slot's key. The slot's number follows, and then the key that a mutex with the
+/// semaphore's name would have.
+const SLOT: &str = "slot:";
+
+impl Resource {
+    /// Validates a resource name and builds its key.
+    ///
+    /// # Errors
+    ///
+    /// Returns the rule that the name breaks.
+    pub fn parse(prefix: &KeyPrefix, name: &str) -> Result<Self, &'static str> {
+        if name.is_empty() {
+            return Err("must not be empty");
+        }
+        if name.len() > RESOURCE_BYTES_MAX {
+            return Err("must be at most 512 bytes long");
+        }
+        if name.chars().any(char::is_control) {
+            return Err("must not contain control characters");
+        }
+        if name.starts_with(INTERNAL_PREFIX) {
+            return Err(
+                "must not begin with `redlock-quorum:`, which is kept for the library's own keys",
+            );
+        }
+        let prefix = prefix.as_str();
+        let key = [prefix, name].concat();
+        if key.starts_with(INTERNAL_PREFIX) {
+            return Err(
+                "must not make, behind the `key_prefix`, a key that begins with `redlock-quorum:`, which is \
+                        kept for the library's own keys",
+            );
+        }
+        Ok(Self {
+            key: key.into(),
+            prefix_bytes: prefix.len(),
+            slots: None,
+        })
+    }
+
+    /// The name without the prefix, as users write it.
+    pub fn name(&self) -> &str {
+        &self.key[self.prefix_bytes..]
+    }
+
+    /// The Redis key of the lock. Internal keys also use it to identify the resource.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns the semaphore with this resource's name and the given slot numbers.
+    pub fn to_semaphore(&self, slots: impl Iterator<Item = usize>) -> Self {
+        // Reuse one buffer for all keys, because they are rebuilt for each permit.
+        let mut slot = String::with_capacity(self.key.len() + 32);
+        let slots = slots.map(|number| {
+            slot.clear();
+            let _ = write!(slot, "{INTERNAL_PREFIX}{SLOT}{number}:{}", self.key);
+            Arc::from(slot.as_str())
+        });
+        let key = [INTERNAL_PREFIX, SEMAPHORE, &self.key].concat().into();
+        let prefix_bytes = INTERNAL_PREFIX.len() + SEMAPHORE.len() + self.prefix_bytes;
+        Self {
+            key,
+            prefix_bytes,
+            slots: Some(slots.collect()),
+        }
+    }
+
+    /// The keys of a semaphore's slots; empty for any other resource.
+    pub fn slot_keys(&self) -> &[Arc<str>] {
+        self.slots.as_deref().unwrap_or(&[])
+    }
+
+    /// Returns slot `number` of this semaphore as a resource of its own.
+    pub fn slot(&self, number: usize) -> Self {
+        let key = Arc::clone(&self.slot_keys()[number]);
+        let prefix_bytes = key.len() - self.name().len();
+        Self {
+            key,
+            prefix_bytes,
+            slots: None,
+        }
+    }
+}
+
+/// Extracts the name of a lock or semaphore from a key, without the client's prefix. Returns `None`
+/// for other internal keys, and for keys with another prefix.
+pub fn name_of_key<'a>(key: &'a str, prefix: &KeyPrefix) -> Option<&'a str> {
+    let key = parse_slot_key(key).map_or(key, |(_, key)| key);
+    key.strip_prefix(prefix.as_str())
+        .filter(|name| !name.is_empty() && !key.starts_with(INTERNAL_PREFIX))
+}
+
+/// Parses a slot's key into the slot number and the key that a mutex with the semaphore's name
+/// would have. Returns `None` for other keys.
+pub fn parse_slot_key(key: &str) -> Option<(usize, &str)> {
+    let (number, key) = key
+        .strip_prefix(INTERNAL_PREFIX)?
+        .strip_prefix(SLOT)?
+        .split_once(':')?;
+    Some((number.parse().ok()?, key))
+}
+
+impl PartialEq for Resource {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl Eq for Resource {}
+
+impl Hash for Resource {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key.hash(state);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,69 @@
+use super::*;
+use proptest::prelude::*;
+
+const MS: fn(u64) -> Duration = Duration::from_millis;
+
+#[test]
+fn five_tries_200_ms_apart() {
+    let retry = RetryPolicy::fixed(5, MS(200));
+    let pauses: Vec<_> = (1..=5)
+        .map(|attempt| retry.decide_retry(attempt, 0))
+        .collect();
+    let pause = RetryDecision::RetryAfter(MS(200));
+    assert_eq!(pauses, [pause, pause, pause, pause, RetryDecision::GiveUp]);
+}
+
+#[test]
+fn no_attempts_means_one() {
+    assert_eq!(
+        RetryPolicy::fixed(0, MS(1)).decide_retry(1, 0),
+        RetryDecision::GiveUp
+    );
+}
+
+#[test]
+fn the_limit_doubles_up_to_the_longest() {
+    let retry = RetryPolicy::exponential(MS(5), MS(200));
+    let limits: Vec<_> = [1, 2, 3, 6, 7, 40, u32::MAX]
+        .map(|attempt| retry.decide_retry(attempt, u64::MAX))
+        .into();
+    for (pause, limit) in limits.into_iter().zip([5, 10, 20, 160, 200, 200, 200]) {
+        let RetryDecision::RetryAfter(pause) = pause else {
+            panic!("exponential never gives up")
+        };
+        assert!(
+            pause < MS(limit) && pause > MS(limit) - Duration::from_micros(1),
+            "{pause:?} of {limit} ms"
+        );
+    }
+}
+
+#[test]
+fn an_empty_range_is_a_pause_of_zero() {
+    assert_eq!(
+        RetryPolicy::exponential(Duration::ZERO, Duration::ZERO).decide_retry(3, u64::MAX),
+        RetryDecision::RetryAfter(Duration::ZERO)
+    );
+}
+
+#[test]
+fn the_longest_duration_is_no_overflow() {
+    let RetryDecision::RetryAfter(pause) =
+        RetryPolicy::exponential(Duration::MAX, Duration::MAX).decide_retry(u32::MAX, u64::MAX)
+    else {
+        panic!("exponential never gives up")
+    };
+    assert!(
+        pause > Duration::from_secs(500 * 365 * 24 * 60 * 60),
+        "{pause:?}"
+    );
+}
+
+proptest! {
+    #[test]
+    fn never_longer_than_the_longest(attempt in 1u32.., random: u64, first in 0u64..10_000, longest in 0u64..10_000) {
+        let pause = RetryPolicy::exponential(MS(first), MS(longest)).decide_retry(attempt, random);
+        let RetryDecision::RetryAfter(pause) = pause else { panic!("exponential never gives up") };
+        prop_assert!(pause <= MS(longest));
+    }
+}

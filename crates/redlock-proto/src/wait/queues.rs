@@ -1,0 +1,298 @@
+//! The state that all waiters of a client share: one wait queue per lock, and the set of locks that
+//! other clients want. Releases and notifications are handled here.
+//! [`WaiterState`](super::state::WaiterState) is the state of a single waiter.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use super::queue::{AfterLeaving, Sharing, WaitQueue};
+use crate::types::{AccessMode, Claim, KeySet, Moment, NodeId, NotifyTarget, Resource, Ticket};
+
+/// The maximum number of locks remembered as wanted by other clients. Forgetting one only costs a
+/// failed attempt.
+const WANTED_MAX: usize = 1024;
+
+/// The wait queues of one client, by resource. `W` is the handle that wakes a waiter, and `E` the
+/// error of an attempt.
+pub struct WaitQueues<W, E> {
+    queues: HashMap<Resource, WaitQueue<W, E>>,
+    /// The locks that other clients are known to want. A waiter for such a lock registers before it
+    /// attempts, so that it does not overtake waiting clients. A lock stays in this set until the
+    /// queue node reports it free with no client ahead of us. An outdated entry therefore costs one
+    /// extra round trip, once.
+    pub(super) wanted: HashSet<Resource>,
+    /// Whether the client is shut down, so that no waiter can join.
+    is_closed: bool,
+    /// The last number that was assigned to a waiter or an intent.
+    last_number: u64,
+    /// Outgoing messages for the nodes. Send them in order, and before any other call changes this
+    /// state. Otherwise a delayed leave message could arrive after the next local waiter has
+    /// registered, and remove it from the node's queue.
+    pub messages: Vec<(Resource, QueueMessage)>,
+    /// The waiters to wake, because their next step may have changed.
+    pub woken: Vec<W>,
+}
+
+/// A fire-and-forget message to nodes about a lock's queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueMessage {
+    /// Leave the queue on this node. The node notifies its next waiter if the lock is free.
+    Leave(NodeId, AccessMode),
+    /// Leave the queue on all nodes, because no local waiter remains. The nodes then notify their
+    /// next waiters, in case we used up a notification or abandoned an attempt. They also notify
+    /// readers, which our last waiter may have kept out.
+    LeaveAll,
+    /// Notify the next waiter if the lock is free.
+    NotifyNext(AccessMode),
+    /// Offer this semaphore slot to the clients that are queued behind our ticket (place in line).
+    PassOnSlot(usize, Option<Ticket>),
+    /// Set the intent with this number, which keeps new readers out for the given time. `None`
+    /// removes the intent.
+    SetIntent(u64, Option<Duration>),
+}
+
+impl<W: Clone, E> WaitQueues<W, E> {
+    pub fn new() -> Self {
+        Self {
+            queues: HashMap::new(),
+            wanted: HashSet::new(),
+            is_closed: false,
+            last_number: 0,
+            messages: Vec::new(),
+            woken: Vec::new(),
+        }
+    }
+
+    // Releases and notifications
+
+    /// Returns the keys of `claim` that will be handed over to local waiters. Call this just before
+    /// the release, and [`handle_released`](Self::handle_released) afterwards to complete each
+    /// hand-over.
+    pub fn promise_hand_over(&mut self, claim: &Claim) -> KeySet {
+        // A reader hands nothing over, because other readers may still hold the lock.
+        if claim.is_shared() {
+            return KeySet::EMPTY;
+        }
+        let keys = claim.resources().iter().enumerate();
+        let for_us = keys.filter(|(_, key)| {
+            let queue = self.queues.get_mut(*key);
+            queue.is_some_and(|queue| queue.plan_release_notification() == NotifyTarget::Nobody)
+        });
+        for_us.map(|(i, _)| i).collect()
+    }
+
+    /// Hands a released lock over to a local waiter, as `promise_hand_over` planned. Also restarts
+    /// the stall timeout of the head (first local waiter), because the holder may have blocked the
+    /// runtime until now.
+    pub fn handle_released(&mut self, resource: &Resource, slot: Option<usize>, now: Moment) {
+        self.hand_over(resource, slot);
+        if let Some(queue) = self.queues.get_mut(resource)
+            && queue.head_state.is_notified()
+        {
+            queue.restart_stall_timeout(now);
+        }
+    }
+
+    /// Hands a released lock over to a local waiter, which attempts at once. If no local waiter
+    /// remains, notifies other clients, because the release itself did not.
+    pub(super) fn hand_over(&mut self, resource: &Resource, slot: Option<usize>) {
+        let Some(queue) = self.queues.get_mut(resource) else {
+            return self.push_message(resource, QueueMessage::NotifyNext(AccessMode::Exclusive));
+        };
+        self.woken.extend(queue.handle_handed_over(slot));
+        if queue.head_state.is_notified() {
+            self.woken.extend(queue.handle_head_woken());
+        }
+    }
+
+    /// Lets waiting readers proceed, because a write lock was downgraded to a read lock.
+    pub fn handle_downgraded(&mut self, resource: &Resource) {
+        if let Some(queue) = self.queues.get_mut(resource) {
+            self.woken.extend(queue.admit_sharing_waiters(usize::MAX));
+        }
+        self.push_message(resource, QueueMessage::NotifyNext(AccessMode::Shared));
+    }
+
+    /// Handles a notification from `node` that it is our turn for the lock, or for `slot` of a
+    /// semaphore.
+    pub fn handle_notified(&mut self, resource: &Resource, node: NodeId, slot: Option<usize>) {
+        if let Some(queue) = self.wake_head(resource, node) {
+            queue.head_state.handle_notified();
+            queue.free_slot = slot;
+            let second = queue.handle_head_woken();
+            self.woken.extend(second);
+        }
+    }
+
+    /// Handles a notification from `node` that we are now first in line.
+    pub fn handle_first_in_line(
+        &mut self,
+        resource: &Resource,
+        node: NodeId,
+        now: Moment,
+        random: u64,
+    ) {
+        if let Some(queue) = self.wake_head(resource, node) {
+            queue.head_state.handle_first_in_line(now, random);
+        }
+    }
+
+    /// Wakes the head after a notification from `node`, and returns its queue. If no local waiter
+    /// remains, leaves the queue on `node`, which then notifies its next waiter.
+    fn wake_head(&mut self, resource: &Resource, node: NodeId) -> Option<&mut WaitQueue<W, E>> {
+        if !self.queues.contains_key(resource) {
+            self.push_message(resource, QueueMessage::Leave(node, AccessMode::Exclusive));
+        }
+        let queue = self.queues.get_mut(resource)?;
+        self.woken.extend(queue.head_waker());
+        Some(queue)
+    }
+
+    /// Records that other clients hold `resource` or wait for it.
+    pub fn mark_wanted_by_others(&mut self, resource: &Resource) {
+        if self.wanted.len() >= WANTED_MAX && !self.wanted.contains(resource) {
+            self.wanted.clear();
+        }
+        self.wanted.insert(resource.clone());
+    }
+
+    /// Ends all waits.
+    pub fn close(&mut self) {
+        self.is_closed = true;
+        // Sort for a deterministic order, which a hash map does not provide.
+        let mut queues: Vec<_> = self.queues.drain().collect();
+        queues.sort_unstable_by(|(a, _), (b, _)| a.key().cmp(b.key()));
+        for (resource, queue) in queues {
+            self.woken.extend(queue.wakers().cloned());
+            self.messages.push((resource, QueueMessage::LeaveAll));
+        }
+    }
+
+    // Waiters
+
+    pub(super) fn push_message(&mut self, resource: &Resource, message: QueueMessage) {
+        self.messages.push((resource.clone(), message));
+    }
+
+    /// Whether a local waiter is queued for `resource`.
+    pub fn has_local_waiter(&self, resource: &Resource) -> bool {
+        self.queues.contains_key(resource)
+    }
+
+    /// Allocates a number that is higher than all earlier ones.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Appends a waiter to the wait queue of `resource`, and returns its number. `is_wanted` says
+    /// whether other clients are known to want the resource.
+    pub(super) fn join(
+        &mut self,
+        resource: &Resource,
+        waker: W,
+        sharing: Sharing,
+        is_wanted: bool,
+    ) -> u64 {
+        let number = self.next_number();
+        let is_wanted = is_wanted || self.wanted.contains(resource);
+        if !self.is_closed {
+            let queue = self.queues.entry(resource.clone());
+            let queue = queue.or_insert_with(|| WaitQueue::new(is_wanted));
+            queue.join(number, waker, sharing);
+        }
+        number
+    }
+
+    /// Returns the wait queue of `resource`. For a queued waiter, this is `None` only after
+    /// shutdown.
+    pub(super) fn queue_mut(&mut self, resource: &Resource) -> Option<&mut WaitQueue<W, E>> {
+        self.queues.get_mut(resource)
+    }
+
+    /// Removes a waiter that leaves without the lock. If it was the head, the next waiter takes
+    /// over. If it was the last waiter, other clients are notified.
+    pub(super) fn leave(&mut self, resource: &Resource, number: u64) {
+        let Some(queue) = self.queues.get_mut(resource) else {
+            return;
+        };
+        // A slot that was handed over to this waiter, but never tried, must go to another waiter.
+        let unused = queue.take_attempt_permission(number).flatten();
+        match queue.remove_waiter(number) {
+            AfterLeaving::SameHead => {}
+            AfterLeaving::NewHead(head) => {
+                self.woken.push(head);
+                self.woken.extend(queue.handle_head_woken());
+            }
+            AfterLeaving::Empty => {
+                self.queues.remove(resource);
+                return self.push_message(resource, QueueMessage::LeaveAll);
+            }
+        }
+        if unused.is_some() {
+            self.hand_over(resource, unused);
+        }
+    }
+
+    /// Removes the stalled heads ahead of waiter `number`. A head (first local waiter) is stalled
+    /// if its future was not polled within `node_timeout` of being woken. Each removed waiter is
+    /// woken again, and rejoins at the end of the queue if it is ever polled.
+    pub(super) fn remove_stalled_heads(
+        &mut self,
+        resource: &Resource,
+        number: u64,
+        node_timeout: Duration,
+        now: Moment,
+    ) {
+        while let Some(queue) = self.queues.get_mut(resource)
+            && let Some(head) = queue.check_head_progress(number, now)
+            && head.due + node_timeout <= now
+        {
+            self.woken.extend(queue.head_waker());
+            self.leave(resource, head.number);
+        }
+    }
+
+    /// Removes a waiter that has acquired the lock, and wakes the waiters that can share the lock
+    /// with it.
+    pub(super) fn handle_acquired(&mut self, claim: &Claim, resource: &Resource, number: u64) {
+        let Some(queue) = self.queues.get_mut(resource) else {
+            return;
+        };
+        let followers = match claim {
+            Claim::Shared { .. } => usize::MAX,
+            Claim::Slot(slot) if slot.semaphore.slot_keys().len() > 1 => {
+                queue.followers_to_admit(number)
+            }
+            Claim::Slot(_) | Claim::Exclusive { .. } | Claim::Many { .. } => 0,
+        };
+        queue.last_failure = None;
+        let after = queue.handle_acquired(number);
+        self.woken.extend(queue.admit_sharing_waiters(followers));
+        let left = match after {
+            AfterLeaving::SameHead => None,
+            // The client normally stays registered on the queue node, for the next head. If a
+            // reader has acquired, leave that node's queue instead, so that readers in other
+            // processes need not wait behind this client.
+            AfterLeaving::NewHead(head) => {
+                self.woken.push(head);
+                self.woken.extend(queue.handle_head_woken());
+                queue.queue_node.take_if(|_| claim.is_shared())
+            }
+            // Leave the queue node explicitly, because our later release may not remove us. A
+            // release removes only a client that was notified, and only on a node that has the
+            // lock's key. The queue node may lack the key: other nodes may have formed a quorum
+            // before our request to it was sent.
+            AfterLeaving::Empty => self
+                .queues
+                .remove(resource)
+                .and_then(|queue| queue.queue_node),
+        };
+        if let Some((node, _)) = left {
+            self.push_message(
+                resource,
+                QueueMessage::Leave(node, AccessMode::for_claim(claim)),
+            );
+        }
+    }
+}

@@ -1,0 +1,424 @@
+//! The table of `wait.rs`, row by row.
+
+use super::*;
+
+const NODE: NodeId = NodeId(0);
+const NODE_TIMEOUT: Duration = Duration::from_millis(250);
+const TAKEN: RetryableFailure = RetryableFailure::Contended {
+    taken: None,
+    is_split: false,
+};
+
+/// Waiters are woken by their names, and errors are texts.
+type Queues = WaitQueues<char, &'static str>;
+type Caller<'a> = WaiterState<'a, char, &'static str>;
+
+fn at(ms: u64) -> Moment {
+    Moment::from_nanos(ms * 1_000_000)
+}
+
+/// A wait of 30 s.
+fn caller(claim: &Claim, mode: WaitMode, name: char) -> Caller<'_> {
+    let retry = match mode {
+        WaitMode::InQueue | WaitMode::Once => RetryPolicy::fifo(),
+        WaitMode::Backoff => RetryPolicy::exponential(NODE_TIMEOUT, NODE_TIMEOUT),
+    };
+    let terms = WaitTerms {
+        mode,
+        retry,
+        deadline: at(30_000),
+        node_timeout: NODE_TIMEOUT,
+    };
+    WaiterState::new(claim, terms, name)
+}
+
+fn messages(queues: &mut Queues) -> Vec<QueueMessage> {
+    queues
+        .messages
+        .drain(..)
+        .map(|(_, message)| message)
+        .collect()
+}
+
+impl Caller<'_> {
+    fn attempts(&mut self, queues: &mut Queues, ms: u64) -> Attempt {
+        let step = self.next_step(queues, at(ms));
+        let WaitStep::Attempt(attempt) = step else {
+            panic!("{step:?}")
+        };
+        attempt
+    }
+
+    /// Sleeps behind the head. Returns until when.
+    fn waits_behind(&mut self, queues: &mut Queues, ms: u64) -> Moment {
+        let step = self.next_step(queues, at(ms));
+        let WaitStep::Sleep(until, SleepWatch::Nothing) = step else {
+            panic!("{step:?}")
+        };
+        until
+    }
+
+    fn fails(&mut self, queues: &mut Queues, failure: RetryableFailure, error: &'static str) {
+        let attempt = self.attempts(queues, 1);
+        self.handle_failed(queues, attempt, (failure, error), at(1), 0)
+            .unwrap();
+    }
+
+    /// Asks the queue node, which answers like this. Returns our ticket from before.
+    fn is_told(&mut self, queues: &mut Queues, registered: RegisterReply) -> Option<Ticket> {
+        let step = self.next_step(queues, at(1));
+        let WaitStep::Register(registration) = step else {
+            panic!("{step:?}")
+        };
+        self.begin_registration(queues, NODE, Epoch::FIRST);
+        self.handle_register_outcome(
+            queues,
+            RegisterOutcome::Registered(registered, Subscription::Active),
+            at(1),
+            0,
+        );
+        registration.ticket
+    }
+}
+
+fn ours() -> RegisterReply {
+    RegisterReply {
+        reply: QueueReply::OurTurn,
+        ticket: Ticket::new("7"),
+        slot: None,
+        rank: None,
+        holder: None,
+        is_held_by_reader: false,
+    }
+}
+
+fn behind(ahead: usize) -> RegisterReply {
+    RegisterReply {
+        reply: QueueReply::HeldWithoutExpiry,
+        rank: Some(ahead),
+        ..ours()
+    }
+}
+
+#[test]
+fn a_free_lock_costs_one_attempt_and_no_message() {
+    let claim = Claim::mutex("job");
+    for mode in [WaitMode::InQueue, WaitMode::Backoff, WaitMode::Once] {
+        let mut queues = Queues::new();
+        let mut wait = caller(&claim, mode, 'a');
+        assert_eq!(wait.attempts(&mut queues, 0).limit, NODE_TIMEOUT);
+        wait.handle_acquired(&mut queues);
+        assert!(!wait.is_waiting() && !queues.has_local_waiter(claim.first_resource()));
+        assert_eq!(messages(&mut queues), []);
+    }
+}
+
+#[test]
+fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(2));
+    assert!(matches!(
+        head.next_step(&mut queues, at(2)),
+        WaitStep::Sleep(_, SleepWatch::QueueNode(NODE, _))
+    ));
+    let mut next = caller(&claim, WaitMode::InQueue, 'b');
+    next.waits_behind(&mut queues, 2);
+    assert_eq!(
+        next.give_up_reason(&mut queues).0,
+        Some("taken"),
+        "it has made no attempt itself"
+    );
+    queues.handle_notified(claim.first_resource(), NODE, None);
+    assert_eq!(
+        head.attempts(&mut queues, 3).precedence,
+        ReaderPrecedence::InTurn
+    );
+    head.leave(&mut queues);
+    assert_eq!(queues.woken, ['a', 'b', 'b']);
+    next.attempts(&mut queues, 4);
+    assert_eq!(next.next_step(&mut queues, at(30_000)), WaitStep::GiveUp);
+    next.leave(&mut queues);
+    assert_eq!(messages(&mut queues), [QueueMessage::LeaveAll]);
+}
+
+#[test]
+fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(0));
+    head.next_step(&mut queues, at(1));
+    assert_eq!(next.waits_behind(&mut queues, 1), at(501) + NODE_TIMEOUT);
+    queues.handle_notified(claim.first_resource(), NODE, None);
+    assert_eq!(queues.woken, ['a', 'b']);
+    assert_eq!(next.waits_behind(&mut queues, 10), at(260));
+    assert_eq!(next.waits_behind(&mut queues, 259), at(260));
+    assert_eq!(
+        next.attempts(&mut queues, 260).precedence,
+        ReaderPrecedence::InTurn
+    );
+    head.waits_behind(&mut queues, 261);
+    assert_eq!(messages(&mut queues), [], "the client keeps its place");
+}
+
+/// A holder works for five seconds without yielding, releases, and wants the lock again at once.
+#[test]
+fn a_blocked_runtime_costs_no_waiter_its_place() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut head, mut next, mut new] =
+        ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(0));
+    head.next_step(&mut queues, at(1));
+    next.waits_behind(&mut queues, 1);
+    assert_eq!(next.waits_behind(&mut queues, 5000), at(5250));
+    assert_eq!(new.waits_behind(&mut queues, 5000), at(5250));
+    queues.handle_released(claim.first_resource(), None, at(5000));
+    let mut once = caller(&claim, WaitMode::Once, 'd');
+    once.terms.deadline = at(5250);
+    assert_eq!(once.next_step(&mut queues, at(5000)), WaitStep::GiveUp);
+    head.attempts(&mut queues, 5001);
+}
+
+#[test]
+fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut first, mut second, mut third] =
+        ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
+    first.fails(&mut queues, TAKEN, "taken");
+    assert!(matches!(
+        first.next_step(&mut queues, at(1)),
+        WaitStep::Register(_)
+    ));
+    queues.handle_notified(claim.first_resource(), NODE, None);
+    second.waits_behind(&mut queues, 1);
+    let attempt = second.attempts(&mut queues, 251);
+    third.waits_behind(&mut queues, 751);
+    third.attempts(&mut queues, 1001);
+    let answer = RegisterOutcome::Registered(behind(3), Subscription::Active);
+    first.handle_register_outcome(&mut queues, answer, at(1002), 0);
+    second
+        .handle_failed(&mut queues, attempt, (TAKEN, "taken"), at(1002), 0)
+        .unwrap();
+    third.attempts(&mut queues, 1002);
+    first.waits_behind(&mut queues, 1002);
+    second.waits_behind(&mut queues, 1002);
+}
+
+#[test]
+fn a_single_attempt_gives_up_where_others_would_sleep() {
+    let claim = Claim::mutex("job");
+    let expected = RegisterReply {
+        reply: QueueReply::OtherNotified(NODE_TIMEOUT),
+        ..ours()
+    };
+    for (registered, gives_up) in [
+        (ours(), false),
+        (behind(0), false),
+        (behind(1), true),
+        (expected, true),
+    ] {
+        let mut queues = Queues::new();
+        queues.mark_wanted_by_others(claim.first_resource());
+        let mut once = caller(&claim, WaitMode::Once, 'a');
+        once.is_told(&mut queues, registered);
+        assert_eq!(
+            once.next_step(&mut queues, at(1)) == WaitStep::GiveUp,
+            gives_up
+        );
+        let mut behind_it = caller(&claim, WaitMode::Once, 'b');
+        assert_eq!(behind_it.next_step(&mut queues, at(1)), WaitStep::GiveUp);
+    }
+}
+
+#[test]
+fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    queues.mark_wanted_by_others(claim.first_resource());
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
+    let step = head.next_step(&mut queues, at(0));
+    assert!(matches!(
+        step,
+        WaitStep::Register(Registration { is_first: true, .. })
+    ));
+    head.begin_registration(&mut queues, NODE, Epoch::FIRST);
+    head.handle_register_outcome(&mut queues, RegisterOutcome::Lost, at(1), 0);
+    assert_eq!(
+        messages(&mut queues),
+        [QueueMessage::Leave(NODE, AccessMode::Exclusive)]
+    );
+    head.attempts(&mut queues, 1);
+}
+
+#[test]
+fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
+    let attempt = hasty.attempts(&mut queues, 0);
+    patient.next_step(&mut queues, at(0));
+    hasty
+        .handle_failed(
+            &mut queues,
+            attempt,
+            (RetryableFailure::CutShort, "late"),
+            at(1),
+            0,
+        )
+        .unwrap();
+    patient.attempts(&mut queues, 1);
+    assert!(matches!(
+        hasty.next_step(&mut queues, at(1)),
+        WaitStep::Pause(_)
+    ));
+    hasty.waits_behind(&mut queues, 99);
+    assert_eq!(hasty.give_up_reason(&mut queues).0, Some("late"));
+}
+
+#[test]
+fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut wait = caller(&claim, WaitMode::Backoff, 'a');
+    wait.fails(&mut queues, TAKEN, "taken");
+    assert!(matches!(
+        wait.next_step(&mut queues, at(1)),
+        WaitStep::Pause(_)
+    ));
+    let last = wait.attempts(&mut queues, 29_999);
+    wait.handle_failed(
+        &mut queues,
+        last,
+        (RetryableFailure::CutShort, "late"),
+        at(30_000),
+        0,
+    )
+    .unwrap();
+    assert_eq!(wait.next_step(&mut queues, at(30_000)), WaitStep::GiveUp);
+    assert_eq!(wait.give_up_reason(&mut queues).0, Some("taken"));
+}
+
+/// A reader has left its error in the wait queue, while the single attempt asked the queue node.
+/// The bug: an outage was told as "taken".
+#[test]
+fn a_single_attempt_fails_with_its_own_error() {
+    let claim = Claim::mutex("job");
+    let reader = Claim::reader("job");
+    let mut queues = Queues::new();
+    queues.mark_wanted_by_others(claim.first_resource());
+    let mut reader = caller(&reader, WaitMode::InQueue, 'a');
+    let reading = reader.attempts(&mut queues, 0);
+    let mut once = caller(&claim, WaitMode::Once, 'b');
+    once.is_told(&mut queues, ours());
+    reader
+        .handle_failed(&mut queues, reading, (TAKEN, "taken"), at(1), 0)
+        .unwrap();
+    let last = once.attempts(&mut queues, 29_999);
+    let failed = once.handle_failed(
+        &mut queues,
+        last,
+        (RetryableFailure::CutShort, "late"),
+        at(30_000),
+        0,
+    );
+    assert_eq!(failed, Err("late"));
+}
+
+#[test]
+fn nobody_registers_after_the_shutdown() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    queues.close();
+    assert!(!head.begin_registration(&mut queues, NODE, Epoch::FIRST));
+    assert_eq!(head.next_step(&mut queues, at(2)), WaitStep::Closed);
+}
+
+#[test]
+fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut writer = caller(&claim, WaitMode::InQueue, 'a');
+    writer.fails(&mut queues, TAKEN, "taken");
+    writer.is_told(
+        &mut queues,
+        RegisterReply {
+            is_held_by_reader: true,
+            ..behind(0)
+        },
+    );
+    let [QueueMessage::SetIntent(number, Some(_))] = messages(&mut queues)[..] else {
+        panic!("no intent")
+    };
+    queues.handle_notified(claim.first_resource(), NODE, None);
+    writer.fails(&mut queues, TAKEN, "taken");
+    writer.is_told(&mut queues, behind(0));
+    assert_eq!(
+        messages(&mut queues),
+        [QueueMessage::SetIntent(number, None)]
+    );
+}
+
+#[test]
+fn a_reader_waits_only_behind_somebody_who_waits() {
+    let claim = Claim::reader("job");
+    let mut queues = Queues::new();
+    let [mut first, mut second, mut third] =
+        ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
+    first.attempts(&mut queues, 0);
+    second.fails(&mut queues, TAKEN, "a writer");
+    third.waits_behind(&mut queues, 1);
+    second.is_told(&mut queues, ours());
+    second.attempts(&mut queues, 2);
+    second.handle_acquired(&mut queues);
+    assert_eq!(
+        third.attempts(&mut queues, 3).precedence,
+        ReaderPrecedence::InTurn
+    );
+}
+
+#[test]
+fn a_slot_beyond_our_permits_is_passed_on() {
+    let semaphore = Resource::named("job").to_semaphore(0..2);
+    let claim = Claim::slot(&semaphore, 0);
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    head.is_told(&mut queues, behind(0));
+    queues.handle_notified(&semaphore, NODE, Some(2));
+    head.is_told(&mut queues, behind(0));
+    assert_eq!(
+        messages(&mut queues),
+        [QueueMessage::PassOnSlot(2, Some(Ticket::new("7")))]
+    );
+    queues.handle_notified(&semaphore, NODE, Some(1));
+    assert_eq!(head.attempts(&mut queues, 2).slot, Some(1));
+}
+
+#[test]
+fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
+    let [a, b] = ["a", "b"].map(Resource::named);
+    let claim = Claim::many(vec![a.clone(), b.clone()]);
+    let mut queues = Queues::new();
+    queues.mark_wanted_by_others(&a);
+    queues.mark_wanted_by_others(&b);
+    let mut wait = caller(&claim, WaitMode::InQueue, 'a');
+    wait.is_told(&mut queues, ours());
+    wait.is_told(&mut queues, ours());
+    assert!(!queues.has_local_waiter(&a), "others use it meanwhile");
+    assert_eq!(wait.is_told(&mut queues, behind(0)), Some(Ticket::new("7")));
+    assert!(queues.has_local_waiter(&a) && queues.has_local_waiter(&b));
+    wait.next_step(&mut queues, at(1) + NODE_TIMEOUT);
+    assert!(
+        !queues.has_local_waiter(&b),
+        "it stays free for a node timeout"
+    );
+}

@@ -1,0 +1,191 @@
+//! A node's record on the server: a Redis hash that is updated by compare-and-set, so that only a
+//! client that has read the latest version can change it. Also contains the command by which
+//! `redlock init` declares a node new.
+
+use std::sync::Arc;
+
+use redis::Value;
+
+use super::classify_errors;
+use super::commands::RECORD_KEY;
+use super::commands::command::{Command, Replies};
+use super::commands::script_call::ScriptCall;
+use super::commands::scripts::{DECLARE, WRITE_RECORD};
+use super::connection::{self, ReplyShape, Request};
+use super::lock_multiplexer::Multiplexer;
+use crate::error::NodeFailure;
+use crate::protocol::record_codec::{
+    EncodedFields, decode_record, diff_fields, encode_record, field_value, is_known_optional_field,
+};
+use crate::protocol::{NodeRecord, WRITE_TRIES_MAX};
+use crate::types::internal_key;
+
+/// A record as it was read from a node, with the version that a compare-and-set needs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StoredRecord {
+    /// The record's `id` and `sequence` fields; empty strings if the hash lacks them.
+    version: [String; 2],
+    /// The parsed node record; `None` if the hash is absent or lacks a required field. An
+    /// incomplete record is no evidence of the node's history.
+    pub(super) record: Option<Arc<NodeRecord>>,
+    /// Whether an operator has declared the node new. Can be true before a record exists.
+    pub(super) is_declared: bool,
+    /// The leftover fields of an incomplete record, which the next write replaces.
+    leftover_fields: EncodedFields,
+}
+
+pub(super) fn read_request() -> Request {
+    Request::new("HGETALL", ReplyShape::Map).arg(internal_key(RECORD_KEY))
+}
+
+impl StoredRecord {
+    pub(super) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
+        let fields = extract_fields(connection::check_reply(reply)?);
+        let fields = fields.ok_or_else(|| classify_errors::unexpected_reply("HGETALL", reply))?;
+        let version = ["id", "sequence"]
+            .map(|name| field_value(&fields, name).unwrap_or_default().to_owned());
+        let record = decode_record(&fields).map(Arc::new);
+        let is_declared = field_value(&fields, "declared").is_some();
+        let remains = match &record {
+            Some(_) => EncodedFields::new(),
+            None => fields
+                .into_iter()
+                .filter(|(name, _)| is_known_optional_field(name))
+                .map(|(name, text)| (name.to_owned(), text.to_owned()))
+                .collect(),
+        };
+        Ok(Self {
+            version,
+            record,
+            is_declared,
+            leftover_fields: remains,
+        })
+    }
+}
+
+/// Extracts the fields from an `HGETALL` reply. They are borrowed rather than copied, because this
+/// runs often: each client reads each node record every few seconds.
+fn extract_fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
+    fn text(value: &Value) -> Option<&str> {
+        let Value::BulkString(bytes) = value else {
+            return None;
+        };
+        str::from_utf8(bytes).ok()
+    }
+    let pairs = reply.as_map_iter()?;
+    let fields = pairs.map(|(name, value)| Some((text(name)?, text(value)?)));
+    fields.collect()
+}
+
+/// The result of a compare-and-set of the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WriteOutcome {
+    Written,
+    /// Another client has changed the record since it was read, so nothing was written.
+    Outdated,
+}
+
+impl StoredRecord {
+    /// Writes `record`, unless the stored record has changed since it was read.
+    pub(super) async fn write_if_unchanged(
+        &self,
+        record: &NodeRecord,
+        connection: &Multiplexer,
+    ) -> Result<WriteOutcome, NodeFailure> {
+        let replaced = self.record.as_deref().map(encode_record);
+        let replaced = replaced.as_ref().unwrap_or(&self.leftover_fields);
+        let (gone, changed) = diff_fields(replaced, encode_record(record));
+        let part = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD_KEY));
+        let part = self.version.iter().fold(part, ScriptCall::arg);
+        let part = gone
+            .iter()
+            .fold(part.arg(gone.len() as u64), ScriptCall::arg);
+        let part = changed
+            .iter()
+            .fold(part, |part, (name, text)| part.arg(name).arg(text));
+        let write = Command::new(part, |replies| replies.parse("EVALSHA"));
+        Ok(if connection.send(write).await? {
+            WriteOutcome::Written
+        } else {
+            WriteOutcome::Outdated
+        })
+    }
+}
+
+/// Applies `change` to the node's record, retrying on conflicts. Does nothing if the node has no
+/// record.
+pub(super) async fn update_record(
+    connection: &Multiplexer,
+    change: impl Fn(&NodeRecord) -> NodeRecord,
+) -> Result<(), NodeFailure> {
+    for _ in 0..WRITE_TRIES_MAX {
+        let reply = connection.request(&read_request()).await;
+        let stored = StoredRecord::parse(&reply.map_err(classify_errors::from_command_error)?)?;
+        let Some(record) = &stored.record else {
+            return Ok(());
+        };
+        match stored
+            .write_if_unchanged(&change(record), connection)
+            .await?
+        {
+            WriteOutcome::Written => return Ok(()),
+            WriteOutcome::Outdated => {}
+        }
+    }
+    Err(too_many_conflicts_failure())
+}
+
+pub(super) fn too_many_conflicts_failure() -> NodeFailure {
+    classify_errors::unexpected("its record changes all the time")
+}
+
+/// The maximum number of keys on a node that is to be declared new. Inspecting that many keys takes
+/// the server some milliseconds.
+const DECLARED_KEYS_MAX: u32 = 10_000;
+
+/// The result of declaring a node new.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Declared {
+    /// The node is now declared new, so it is not quarantined for locks that it might have lost.
+    /// Its votes count immediately, unless another reason excludes them. The declaration holds
+    /// until the node restarts without being [durable](crate::Persistence::Durable).
+    Now,
+    /// The node had already been declared new.
+    Before,
+    /// Refused: the node may have lost state since clients first used it, so it is not new. Its
+    /// quarantine ends by itself.
+    Older,
+    /// Refused: the node holds a key that may be a lock, because the key expires and is not one of
+    /// this library's internal keys.
+    HoldsLocks,
+    /// Refused: the node holds too many keys to be new.
+    TooManyKeys,
+}
+
+/// The command by which an operator declares that a node is new and that no client holds a lock on
+/// it.
+pub(crate) fn declare_new_command() -> Command<Declared> {
+    let part = ScriptCall::new(&DECLARE, 256)
+        .key(&internal_key(RECORD_KEY))
+        .arg(&internal_key(""));
+    Command::new(part.arg(u64::from(DECLARED_KEYS_MAX)), parse_declare_reply)
+}
+
+fn parse_declare_reply(replies: Replies) -> Result<Declared, NodeFailure> {
+    let answer: String = replies.parse("EVALSHA")?;
+    match answer.as_str() {
+        "declared" => Ok(Declared::Now),
+        "again" => Ok(Declared::Before),
+        "older" => Ok(Declared::Older),
+        "held" => Ok(Declared::HoldsLocks),
+        "large" => Ok(Declared::TooManyKeys),
+        _ => Err(classify_errors::unexpected_reply(
+            "EVALSHA",
+            &Value::SimpleString(answer),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests;

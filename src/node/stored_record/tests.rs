@@ -1,0 +1,13 @@
+use super::*;
+
+#[test]
+fn of_half_a_record_only_fields_of_later_versions_stay() {
+    let text = |text: &str| Value::BulkString(text.into());
+    let fields = ["declared", "ttl:5", "later"].map(|name| (text(name), text("1")));
+    let stored = StoredRecord::parse(&Value::Map(fields.into())).unwrap();
+    assert!(stored.is_declared);
+    assert_eq!(
+        stored.leftover_fields.into_keys().collect::<Vec<_>>(),
+        ["declared", "ttl:5"]
+    );
+}
