@@ -18,9 +18,16 @@ use super::service::log::SETTLE_TIME;
 /// How long a fault waits for one of the locks that have been hit least often, before it accepts
 /// any lock. Otherwise a busy lock would attract all faults.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The assumed length of a hold until one has been released. If faults hit the beginning of each
+/// hold instead, no hold would end, and the length would stay unknown.
+const UNKNOWN_LENGTH: Duration = Duration::from_secs(1);
+/// How far the position within the hold advances with each repetition of a fault. Steps of the
+/// golden ratio cover the hold evenly, where a few random positions would leave large gaps.
+const POSITION_STEP: f64 = 0.618_034;
 /// How long a fault waits for a holder before it gives its turn to the next fault.
 const TURN: Duration = Duration::from_secs(3);
-/// How long after the expiry of the victim's lock another instance may take to acquire it.
+/// How long after the expiry of the victim's lock another instance may take to acquire it, and how
+/// long it may then take to release it.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One repetition of an aimed fault.
@@ -62,12 +69,15 @@ pub(crate) struct Aimer {
     turn_began_at: u64,
     /// The fault that is under way, and the length of the log's list of faults before it.
     active: Option<(AimedFault, usize)>,
+    /// For each fault of the scenario, the position of its latest repetition.
+    positions: BTreeMap<Option<usize>, f64>,
     /// How often each lock has been aimed at.
     attempts: BTreeMap<String, usize>,
 }
 
 impl Aimer {
-    /// Plans the aimed faults of a scenario. The seed decides their times, positions and durations.
+    /// Plans the aimed faults of a scenario. The seed decides their times, their durations and
+    /// their first positions.
     pub(crate) fn new(scenario: &Scenario, seed: u64) -> Self {
         let mut rng = Random::new(seed);
         let end = fault_phase_end(scenario.duration);
@@ -108,6 +118,7 @@ impl Aimer {
             due: VecDeque::new(),
             turn_began_at: 0,
             active: None,
+            positions: BTreeMap::new(),
             attempts: BTreeMap::new(),
         }
     }
@@ -184,12 +195,17 @@ impl Aimer {
     }
 
     /// Adds a fault to the due ones, unless an earlier repetition of it is still waiting.
-    fn enqueue(&mut self, fault: AimedFault) {
+    fn enqueue(&mut self, mut fault: AimedFault) {
         let number = fault.origin.scheduled_fault();
         let mut waiting = self.due.iter().map(|one| one.origin.scheduled_fault());
-        if !waiting.any(|other| other == number) {
-            self.due.push_back(fault);
+        if waiting.any(|other| other == number) {
+            return;
         }
+        if let Some(previous) = self.positions.get(&number) {
+            fault.position = (previous + POSITION_STEP).fract();
+        }
+        self.positions.insert(number, fault.position);
+        self.due.push_back(fault);
     }
 
     /// Returns when `fault` would hit `hold`, if the hold lasts until then.
@@ -200,7 +216,8 @@ impl Aimer {
         locks: &ObservedLocks,
         now: u64,
     ) -> u64 {
-        let moment = hold.from + nanos(locks.expected_length(&hold.lock).mul_f64(fault.position));
+        let length = locks.expected_length(&hold.lock).unwrap_or(UNKNOWN_LENGTH);
+        let moment = hold.from + nanos(length.mul_f64(fault.position));
         let attempts = self.attempts_on(&hold.lock);
         let is_least_hit = || {
             let known = locks.known_locks(now);
@@ -226,8 +243,12 @@ fn healing_time(fault: &AimedFault, applied: &AppliedFault, log: &RunLog) -> u64
     };
     match (fault.aim.until, hit.successor) {
         (Until::Elapsed, _) => applied.applied_at + nanos(fault.lasts),
-        (Until::Taken, Some(successor)) => successor.from + nanos(fault.lasts),
-        (Until::Taken, None) => hit.hold.until.saturating_add(nanos(SUCCESSOR_TIMEOUT)),
+        (Until::Taken, Some(next)) => next.from + nanos(fault.lasts),
+        (Until::Released, Some(next)) if next.is_released => next.until + nanos(fault.lasts),
+        (Until::Released, Some(next)) => next.from + nanos(SUCCESSOR_TIMEOUT),
+        (Until::Taken | Until::Released, None) => {
+            hit.hold.until.saturating_add(nanos(SUCCESSOR_TIMEOUT))
+        }
     }
 }
 

@@ -22,7 +22,11 @@ impl Scene {
         }
         let mut log = RunLog::default();
         log.service.locks = ObservedLocks::new(1);
-        Self { aimer, log }
+        let mut scene = Self { aimer, log };
+        // Holds are expected to take no time, until a test releases a longer one.
+        scene.take(0, "a", 0);
+        scene.release("a", 0);
+        scene
     }
 
     fn take(&mut self, instance: usize, lock: &str, at: u64) {
@@ -95,6 +99,24 @@ fn a_holder_is_hit_within_its_hold_and_until_another_instance_has_the_lock() {
 }
 
 #[test]
+fn a_holder_can_stay_paused_until_its_successor_has_finished() {
+    for (released_at, healed_at) in [(Some(3000), 3030), (None, 4600)] {
+        let mut scene = Scene::new();
+        scene.aimer.planned[0].aim.until = Until::Released;
+        scene.take(0, "a", 1000);
+        scene.apply(1000);
+        scene.take(1, "a", 1600);
+        let renewal = "PEXPIRE a 9000";
+        run(&mut scene.log.service.locks, &[0], Some(1), 1700, renewal);
+        if let Some(at) = released_at {
+            scene.release("a", at);
+        }
+        assert!(!scene.heals(healed_at - 1));
+        assert!(scene.heals(healed_at));
+    }
+}
+
+#[test]
 fn a_holder_is_not_paused_for_ever_if_no_other_instance_wants_its_lock() {
     let mut scene = Scene::new();
     scene.take(0, "a", 1000);
@@ -102,6 +124,17 @@ fn a_holder_is_not_paused_for_ever_if_no_other_instance_wants_its_lock() {
     assert!(!scene.heals(4499));
     assert!(scene.heals(4500));
     assert!(!scene.log.hits().any(|hit| hit.was_taken_over()));
+}
+
+/// The bug: a slow kill counted as a miss, because the lock had expired when it was confirmed.
+#[test]
+fn a_fault_that_is_confirmed_after_the_expiry_is_a_hit() {
+    let mut scene = Scene::new();
+    scene.take(0, "a", 1000);
+    scene.apply(1000);
+    scene.take(1, "a", 1600);
+    scene.log.faults[0].applied_at = 1700 * MS;
+    assert!(scene.log.hits().any(|hit| hit.was_taken_over()));
 }
 
 #[test]

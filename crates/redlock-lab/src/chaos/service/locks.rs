@@ -49,7 +49,7 @@ pub(crate) struct ObservedLocks {
     /// For each lock that an instance has released, the length of that last hold.
     last_lengths: BTreeMap<String, Duration>,
     /// The length of the hold that was released last, of any lock.
-    last_length: Duration,
+    last_length: Option<Duration>,
     latest_report: u64,
 }
 
@@ -103,9 +103,9 @@ impl ObservedLocks {
 
     /// Returns how long a hold of this lock is expected to last: as long as the previous one. A
     /// lock that has never been released is compared with any other lock.
-    pub(crate) fn expected_length(&self, lock: &str) -> Duration {
+    pub(crate) fn expected_length(&self, lock: &str) -> Option<Duration> {
         let own = self.last_lengths.get(lock);
-        own.copied().unwrap_or(self.last_length)
+        own.copied().or(self.last_length)
     }
 
     /// Returns the locks that an instance has released, or holds at `now`. A lock may occur twice.
@@ -166,8 +166,9 @@ impl ObservedLocks {
                     hold.until = now;
                     hold.is_released = matches!(change, Change::Delete | Change::RemoveReader);
                     if hold.is_released {
-                        self.last_length = Duration::from_nanos(now - hold.from);
-                        self.last_lengths.insert(lock.to_owned(), self.last_length);
+                        let length = Duration::from_nanos(now - hold.from);
+                        self.last_length = Some(length);
+                        self.last_lengths.insert(lock.to_owned(), length);
                     }
                 }
                 None if expiry > now => {

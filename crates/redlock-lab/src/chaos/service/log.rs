@@ -169,14 +169,21 @@ impl RunLog {
         let settled_at = fault.applied_at + nanos(SETTLE_TIME);
         let settled_at = settled_at.min(fault.healed_at.unwrap_or(u64::MAX));
         let holds = self.service.locks.holds();
-        let (earlier, later) = holds.split_at(holds.partition_point(|one| one.from <= settled_at));
-        let hold = earlier
+        // Applying a fault can take longer than a lease lasts.
+        let was_held = |hold: &ObservedHold| {
+            let end = if hold.is_released {
+                settled_at
+            } else {
+                fault.at
+            };
+            hold.instance == instance && hold.until > end
+        };
+        let hold = holds[..holds.partition_point(|one| one.from <= settled_at)]
             .iter()
-            .filter(|hold| hold.instance == instance && hold.until > settled_at)
+            .filter(|hold| was_held(hold))
             .max_by_key(|hold| Some(&hold.lock) == fault.aimed_at.as_ref())?;
-        let next = later
-            .iter()
-            .find(|next| next.lock == hold.lock && next.from >= hold.until);
+        let later = &holds[holds.partition_point(|one| one.from < hold.until)..];
+        let next = later.iter().find(|next| next.lock == hold.lock);
         let successor = next.filter(|next| next.instance != instance && !hold.is_released);
         Some(Hit {
             fault,
