@@ -111,7 +111,7 @@ pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict
     // is sure to expire before any quarantine ends.
     let most = default_duration("max_ttl") / 4;
     let least = (slowest * ROUND_TRIPS_IN_NODE_TIMEOUT).min(most);
-    let proposal = round_up_to_two_digits(least * 3 / 2).max(default_duration("node_timeout"));
+    let proposal = round_up(least * 3 / 2).max(default_duration("node_timeout"));
     judge_duration(in_use, least, proposal.min(most), 4)
 }
 
@@ -120,21 +120,20 @@ pub(super) fn judge_connect_timeout(in_use: Duration, slowest: Duration) -> Verd
     judge_duration(
         in_use,
         least,
-        round_up_to_two_digits(least * 2).max(default_duration("connect_timeout")),
+        round_up(least * 2).max(default_duration("connect_timeout")),
         10,
     )
 }
 
-/// Rounds up to two significant digits of milliseconds, as a person would write the value.
-fn round_up_to_two_digits(duration: Duration) -> Duration {
-    let millis = u64::try_from(duration.as_millis())
-        .unwrap_or(u64::MAX)
-        .saturating_add(1);
-    let mut step = 1;
-    while millis / step >= 100 {
-        step *= 10;
-    }
-    Duration::from_millis(millis.div_ceil(step).saturating_mul(step))
+/// Rounds up to a value such as 300 ms, 400 ms or 600 ms. The steps are coarse, so that two
+/// measurements of one network usually lead to the same proposal.
+fn round_up(duration: Duration) -> Duration {
+    const STEPS_MS: [u64; 7] = [10, 15, 20, 30, 40, 60, 80];
+    let decades = (0..u64::MAX.ilog10() - 1).map(|exponent| 10_u64.pow(exponent));
+    decades
+        .flat_map(|decade| STEPS_MS.map(|step| Duration::from_millis(step * decade)))
+        .find(|step| *step >= duration)
+        .unwrap_or(duration)
 }
 
 /// Returns the shortest TTL with which a lease survives the replacement of stalled connections.
@@ -154,7 +153,7 @@ pub(super) fn longest_ttl() -> Duration {
 
 pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
     let most = longest_ttl();
-    let proposal = round_up_to_two_digits(shortest * 3 / 2).max(default_duration("ttl"));
+    let proposal = round_up(shortest * 3 / 2).max(default_duration("ttl"));
     judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
 }
 

@@ -39,14 +39,14 @@ fn round_trips_are_held_against_node_timeout_and_ttl() {
             63,
             &[
                 "Note b: a round trip takes 63.0 ms at times, and node_timeout is 250ms: votes that take longer are lost. \
-                   Set node_timeout to 380ms or more.",
+                   Set node_timeout to 400ms or more.",
             ],
         ),
         (
             260,
             &[
                 "Problem b: a round trip takes 260 ms at times, and node_timeout is 250ms: votes that take longer are \
-                   lost. Set node_timeout to 1s 600ms or more.",
+                   lost. Set node_timeout to 2s or more.",
                 "Note b: a round trip takes 260 ms at times, and ttl is 10s: much of each lease is spent on acquiring and \
                    renewing it. Set ttl to 20s.",
             ],
@@ -61,7 +61,7 @@ fn round_trips_are_held_against_node_timeout_and_ttl() {
     }
     let mut measured = <[Measurements; 3]>::default();
     measured[0].votes = vec![Duration::from_millis(400)];
-    assert_told(measured, &["or set node_timeout to 2s 500ms or more."]);
+    assert_told(measured, &["or set node_timeout to 3s or more."]);
     // The worst is told first.
     assert!(Severity::Problem < Severity::Note);
 }

@@ -14,7 +14,9 @@ fn time_limits_follow_the_slowest_node() {
         (1000, 1, Keep),
         (1001, 1, Wasteful(250)),
         (250, 62, Keep),
-        (250, 63, Unsafe(380)),
+        (250, 63, Unsafe(400)),
+        (250, 80, Unsafe(600)),
+        (250, 95, Unsafe(600)),
         (380, 63, Keep),
         (380, 80, Keep),
         (250, 2000, Unsafe(5000)),
@@ -30,7 +32,7 @@ fn time_limits_follow_the_slowest_node() {
         (1000, 1, Keep),
         (10_001, 1, Wasteful(1000)),
         (1000, 100, Keep),
-        (1000, 101, Unsafe(2100)),
+        (1000, 101, Unsafe(3000)),
         (2100, 101, Keep),
     ];
     for (in_use, vote, expected) in table {
@@ -49,8 +51,8 @@ fn a_lease_outlasts_connections_that_are_replaced_and_many_round_trips() {
         (3375, 250, 1, Keep),
         (3374, 250, 1, Unsafe(10_000)),
         (40_001, 250, 1, Wasteful(10_000)),
-        (10_000, 250, 101, Unsafe(16_000)),
-        (10_000, 1200, 1, Unsafe(16_000)),
+        (10_000, 250, 101, Unsafe(20_000)),
+        (10_000, 1200, 1, Unsafe(20_000)),
     ];
     for (in_use, node_timeout, vote, expected) in table {
         let shortest = shortest_ttl(ms(node_timeout), ms(vote));
