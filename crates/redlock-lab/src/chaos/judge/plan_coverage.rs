@@ -90,6 +90,7 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
         Timing::Random => Duration::ZERO,
     };
     let acts = fault.action_count(scenario.nodes.len(), scenario.exposed_clients().len());
+    let repetitions = played.len();
     let most = played.into_values().max().unwrap_or(0);
     let end = fault_phase_end(scenario.duration);
     let ran = Duration::from_nanos(log.healed_at.saturating_sub(log.began_at));
@@ -103,9 +104,9 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
     }
     let overdue = count_overdue_repetitions(log, number);
     match most {
-        // One overdue repetition only means that the last one was too close to the end.
-        _ if overdue > 1 || overdue == 1 && most == 0 => Some(format!(
-            "{what} missed {overdue} of its turns, because faults piled up: applying and healing \
+        // Each late healing postpones the later faults, so the last repetitions often miss the end.
+        _ if overdue > repetitions => Some(format!(
+            "{what} missed most of its turns, because faults piled up: applying and healing \
              them took longer than the scenario allows"
         )),
         _ if acts == 0 => Some(format!(
