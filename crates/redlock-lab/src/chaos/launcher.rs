@@ -1,7 +1,7 @@
 //! `redlock chaos-launcher`: the parent of one command of the user, such as an instance of the
 //! service. It adopts the command's orphans, so that it can signal the whole process tree.
 //!
-//! The launcher reads a [`Request`] from each line of stdin, and writes a [`Notice`] to each line
+//! The launcher reads a `Request` from each line of stdin, and writes a `Notice` to each line
 //! of stdout. The command's output goes to stderr. When stdin ends, the launcher kills the tree.
 //! Therefore no process survives `redlock chaos`, even if that is killed during a pause.
 
