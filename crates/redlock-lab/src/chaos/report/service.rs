@@ -149,7 +149,7 @@ pub(super) fn describe_hit(data: ReportData<'_>, hit: Hit<'_>) -> String {
 }
 
 /// Returns the first lines that the victim printed after its lock had expired, and before it held
-/// that lock again.
+/// that lock again or was hit again.
 fn lines_after_loss<'a>(
     data: ReportData<'a>,
     hit: Hit<'a>,
@@ -160,9 +160,15 @@ fn lines_after_loss<'a>(
         let is_own = next.instance == hold.instance && next.lock == hold.lock;
         (is_own && next.from > hold.until).then_some(next.from)
     });
+    let mut later_hits = data.log.hits().filter(|next| next.fault.at > hit.fault.at);
+    let next_hit = later_hits.find(|next| next.hold.instance == hold.instance);
+    let ends = regained_at
+        .into_iter()
+        .chain(next_hit.map(|next| next.fault.at));
+    let end = ends.min().unwrap_or(u64::MAX);
     service
         .lines_after(Source::Instance(hold.instance), hold.until)
-        .take_while(move |line| regained_at.is_none_or(|at| line.at < at))
+        .take_while(move |line| line.at < end)
         .filter(|_| !hold.is_released)
         .take(LINES_AFTER_LOSS)
 }
