@@ -77,6 +77,14 @@ impl Default for ReconnectBackoff {
 }
 
 impl ReconnectBackoff {
+    /// The backoff for a node that is already known to be down. It skips the short pauses.
+    pub(super) fn of_failing_node() -> Self {
+        Self {
+            next: BACKOFF_MAX,
+            up_since: None,
+        }
+    }
+
     /// Records that a usable connection has been established.
     pub(super) fn handle_up(&mut self, now: Moment) {
         self.up_since = Some(now);
