@@ -128,6 +128,26 @@ enum Step {
     Wipe,
 }
 
+impl State {
+    /// Drops the state machines of the clients that can take no further step, so that equivalent
+    /// states compare equal. Only the client with both lists observes more than once.
+    fn stop_finished_clients(&mut self) {
+        let stale_before = moment_at(self.now.saturating_sub(OBSERVATION_VALIDITY));
+        for index in [OLD, NEW] {
+            let client = &mut self.clients[index];
+            let is_stale = client.eligibility.as_ref().is_some_and(|eligibility| {
+                let mut views = eligibility.snapshot().views().iter().flatten();
+                views.all(|view| view.reading.sent < stale_before)
+            });
+            if client.has_observed && self.now > SEARCH_START && (is_stale || client.has_attempted)
+            {
+                client.eligibility = None;
+                client.has_attempted = true;
+            }
+        }
+    }
+}
+
 impl MembershipModel {
     fn apply_step(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
@@ -158,6 +178,9 @@ impl MembershipModel {
                 server.flush();
                 next.was_wiped = true;
             }
+        }
+        if self.liveness.is_none() {
+            next.stop_finished_clients();
         }
         for server in &mut next.servers {
             server.edit_record(reset_versions);

@@ -243,7 +243,7 @@ impl RestartGuardModel {
             view.replaced_at = None;
         }
         if self.rule == Rule::TtlNotReadAgain {
-            view.reading.sent = now;
+            view.is_up &= view.reading.sent == now;
         }
         let record = view.record_mut();
         let is_recreated = record.state_loss == StateLoss::NoRecord && !record.run.ends_with(":0");
