@@ -359,10 +359,13 @@ impl Model for RestartGuardModel {
                 state.holder_count() == 1
             }),
             // The search with two connections ends before the first lease does.
-            Property::sometimes("the second client gets its turn", |model: &Self, state| {
-                let phase = state.clients[1].phase;
-                phase == Phase::Holding || model.has_side_connection && phase == Phase::Failed
-            }),
+            Property::sometimes(
+                "the second client gets its turn",
+                |model: &Self, state: &State| {
+                    let phase = state.clients[1].phase;
+                    phase == Phase::Holding || model.has_side_connection && phase == Phase::Failed
+                },
+            ),
         ]
     }
 }
