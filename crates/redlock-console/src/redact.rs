@@ -1,4 +1,4 @@
-//! Masking of passwords in command-line arguments that messages quote.
+//! Masking of passwords in command-line arguments that messages quote, and in output.
 
 /// The placeholder for a masked password.
 const HIDDEN: &str = "***";
@@ -23,14 +23,27 @@ pub fn mask_passwords(text: &str) -> String {
     mask_logins(&text[..shown]) + HIDDEN
 }
 
-/// Masks the user and password of each URL.
-pub fn mask_logins(text: &str) -> String {
+/// Masks the user and password of each well-formed URL in a line of a program's output. An `@`
+/// after the end of a URL's host, as in a mail address, belongs to no login.
+pub fn mask_logins_in_output(line: &str) -> String {
+    let ends_host = |c: char| c.is_whitespace() || matches!(c, '/' | '?' | '#' | '"');
+    mask_logins_before(line, ends_host)
+}
+
+/// Masks the user and password of each URL, even if they contain characters that need escaping.
+fn mask_logins(text: &str) -> String {
+    mask_logins_before(text, |_| false)
+}
+
+/// Masks the text between each `://` and the last `@` before the first character that `is_end`.
+fn mask_logins_before(text: &str, is_end: impl Fn(char) -> bool) -> String {
     let mut parts = text.split("://");
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         shown.push_str("://");
-        match part.rsplit_once('@') {
-            Some((_, address)) => shown.extend([HIDDEN, "@", address]),
+        let end = part.find(&is_end).unwrap_or(part.len());
+        match part[..end].rfind('@') {
+            Some(at) => shown.extend([HIDDEN, &part[at..]]),
             None => shown.push_str(part),
         }
     }

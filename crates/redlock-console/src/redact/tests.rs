@@ -23,3 +23,18 @@ fn passwords_are_masked_and_nothing_else() {
         assert_eq!(mask_passwords(text), expected);
     }
 }
+
+#[test]
+fn output_loses_only_the_logins_of_its_urls() {
+    assert_eq!(
+        mask_logins_in_output("nodes redis://:p%2F@a:1,redis://u:p@b/2 of me@a"),
+        "nodes redis://***@a:1,redis://***@b/2 of me@a"
+    );
+    for line in [
+        "GET https://shop.test/cart for bob@example.com",
+        "redis://a is down, tell bob@example.com",
+        r#"{"url":"https://shop.test","to":"bob@example.com"}"#,
+    ] {
+        assert_eq!(mask_logins_in_output(line), line);
+    }
+}

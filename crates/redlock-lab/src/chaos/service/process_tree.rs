@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use redlock_console::{Failure, clock, mask_logins};
+use redlock_console::{Failure, clock, mask_logins_in_output};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, mpsc, watch};
@@ -155,7 +155,7 @@ async fn forward_output(output: ChildStderr, source: Source, events: mpsc::Sende
         let line = OutputLine {
             at: clock::now(),
             // The URLs in `REDLOCK_NODES` may contain passwords.
-            text: mask_logins(String::from_utf8_lossy(&bytes).trim_end()),
+            text: mask_logins_in_output(String::from_utf8_lossy(&bytes).trim_end()),
         };
         // An error means that the run is over. The pipe is still drained, so that no writer blocks.
         let _ = events.send(ServiceEvent::Output { source, line }).await;
