@@ -5,9 +5,11 @@ const HIDDEN: &str = "***";
 /// The name suffix of the settings and options that hold passwords.
 const PASSWORD: &str = "password";
 
-/// Masks the passwords in an argument or option value, both in URLs and in `password=...`.
+/// Masks the passwords in an argument or option value, both in URLs and in `password=...`, which
+/// may be in capitals like the name of a variable.
 pub fn mask_passwords(text: &str) -> String {
-    let value = text
+    let lowercase = text.to_ascii_lowercase();
+    let value = lowercase
         .match_indices(PASSWORD)
         .map(|(at, name)| at + name.len());
     let value = value

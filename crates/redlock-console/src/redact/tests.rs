@@ -13,6 +13,7 @@ fn passwords_are_masked_and_nothing_else() {
         ("redis://u:my password:1@a", "redis://***"),
         ("password=p=q", "password=***"),
         ("--set=sentinel_password=p", "--set=sentinel_password=***"),
+        ("PGPASSWORD=p psql", "PGPASSWORD=***"),
         ("password:p", "password:***"),
         ("password_file=password", "password_file=password"),
         ("redis://a", "redis://a"),
