@@ -23,7 +23,7 @@ progress after healing, keys left behind, and the times when no lock could be ac
 
 Give the command of your own service, or name its containers, to test that it uses its locks correctly. The faults of \
 clients then hit its instances, and --check judges its data. The scenario \"service\" hits an instance while it holds a \
-lock. docs/chaos.md has the details.";
+lock. docs/chaos.md and docs/chaos-service.md have the details.";
 
 const EXAMPLES: &str = "\
 Examples:
