@@ -28,3 +28,34 @@ fn ttl_rounds_down() {
         10
     );
 }
+
+#[test]
+fn moments_within_one_grid_step_are_aligned_to_its_start() {
+    let grid = Duration::from_nanos(16);
+    let aligned = [31, 32, 47, 48].map(|at| Moment::from_nanos(at).align_down(grid).as_nanos());
+    assert_eq!(aligned, [16, 32, 32, 48]);
+}
+
+#[test]
+fn a_channel_is_internal_and_shows_its_owner_if_that_is_printable() {
+    let channel = Channel::new(7, "host:12");
+    assert!(channel.as_str().starts_with("redlock-quorum:wake:"));
+    assert_eq!(Channel::owner_of(channel.as_str()), Some("host:12"));
+    assert_eq!(Channel::owner_of(Channel::new(7, "a\n").as_str()), None);
+    assert_eq!(Channel::owner_of("other:7:host"), None);
+}
+
+#[test]
+fn only_our_locks_and_slots_have_a_name() {
+    let prefix = KeyPrefix::parse("app:").unwrap();
+    for (key, name) in [
+        ("app:job", Some("job")),
+        ("redlock-quorum:slot:1:app:job", Some("job")),
+        ("app:", None),
+        ("other:job", None),
+    ] {
+        assert_eq!(name_of_key(key, &prefix), name, "{key}");
+    }
+    let internal = internal_key("node");
+    assert_eq!(name_of_key(&internal, &KeyPrefix::default()), None);
+}

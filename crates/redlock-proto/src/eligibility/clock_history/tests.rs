@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::types::{NodeId, Ttl};
-use crate::{ClockJumps, Quorum};
+use crate::{ClockJumps, ClockOffset, Quorum};
 
 /// For all tests.
 impl ClockReading {
@@ -160,4 +160,53 @@ proptest! {
             granted.push((now, ahead));
         }
     }
+}
+
+#[test]
+fn the_rate_of_a_clock_allows_for_its_rounding_to_microseconds() {
+    let earlier = ClockReading::at(ms(1_000), 5_000_000);
+    let later = ClockReading::at(ms(3_000), 7_000_000);
+    assert_eq!(later.rate_since(earlier), Some((-0.5, 0.5)));
+}
+
+/// Other clients' leases may allow only for the default drift.
+#[test]
+fn the_allowed_drift_follows_the_settings_up_to_the_default() {
+    for (factor, allowed_ms) in [(0.001, 3), (0.01, 12), (0.1, 12)] {
+        let allowance = DriftAllowance::new(Drift {
+            factor,
+            ..Drift::USUAL
+        });
+        let allowed = allowance.allowed_drift(Duration::from_secs(1));
+        assert_eq!(allowed, Duration::from_millis(allowed_ms));
+    }
+}
+
+#[test]
+fn the_offset_between_two_clocks_is_uncertain_by_both_round_trips() {
+    let reading = |sent, received, clock| ClockReading {
+        sent: ms(sent),
+        received: ms(received),
+        clock,
+    };
+    let own = reading(1_000, 1_002, 5_000_000);
+    let other = reading(990, 991, 2_000_000);
+    let expected = ClockOffset {
+        at: 4_988_000,
+        least: 2_987_999,
+        most: 2_991_001,
+    };
+    assert_eq!(ClockOffset::between(own, other), expected);
+}
+
+/// Keys that were set while the clock was back expire early by the second jump.
+#[test]
+fn a_clock_that_is_set_back_after_a_jump_can_jump_again() {
+    let exact = DriftAllowance::new(Drift::NONE);
+    let mut history = ClockHistory::default();
+    let jumps = [(1, 0), (2, 5), (3, 2), (4, 5)].map(|(second, lead)| {
+        let reading = ClockReading::at(ms(second * 1000), (second + lead) * 1_000_000);
+        history.handle_reading(reading, exact).as_millis()
+    });
+    assert_eq!(jumps, [0, 4_999, 0, 2_999]);
 }

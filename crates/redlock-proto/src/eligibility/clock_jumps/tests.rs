@@ -111,3 +111,32 @@ fn a_clock_that_was_put_ahead_alone_is_heeded_until_earlier_leases_are_over() {
     );
     assert_eq!(jumps.grant_delay(NodeId(2), at(17)), None);
 }
+
+#[test]
+fn a_jump_from_recorded_offsets_delays_only_its_node_until_it_is_irrelevant() {
+    let ahead = vec![(NodeId(1), SECOND * 3, at(25))];
+    let jumps = empty_log(3).with_recorded_offsets(SECOND * 20, ahead, at(10));
+    let jumps = jumps.unwrap();
+    assert_eq!(delay(&jumps, 1), Some((SECOND * 3, at(25))));
+    assert_eq!(delay(&jumps, 0), None);
+    assert_eq!(jumps.grant_delay(NodeId(1), at(25)), None);
+    assert!(jumps.has_recent_jump(at(29)) && !jumps.has_recent_jump(at(30)));
+}
+
+#[test]
+fn old_jumps_of_one_period_are_merged_at_the_time_of_the_latest() {
+    let mut jumps = empty_log(1);
+    for second in [10, 100, 200, 300, 310] {
+        read(&mut jumps, 0, second, 3);
+    }
+    assert_eq!(jumps.jumps.len(), 3, "the last two are recent");
+    assert_eq!(jumps.max_jump_since(NodeId(0), at(150)), SECOND * 15);
+    assert_eq!(jumps.max_jump_since(NodeId(0), at(250)), SECOND * 6);
+}
+
+#[test]
+fn only_a_jump_beyond_normal_drift_has_all_clocks_read() {
+    let mut jumps = ClockJumps::new(Quorum::majority(3), SECOND, SECOND * 20);
+    assert!(!read(&mut jumps, 0, 10, 1));
+    assert!(read(&mut jumps, 1, 10, 2));
+}

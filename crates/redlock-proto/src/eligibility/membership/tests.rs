@@ -506,6 +506,7 @@ fn a_new_list_is_kept_out_that_is_a_part_of_another_and_would_miss_it() {
         (OLD, "2 of a b ~", false),
         ("1 of a", OLD, false),
         (OLD, "2 of a b c > 1 of a", false),
+        (five, "2 of a b c > 2 of a b d", false),
         (OLD, "", false),
     ] {
         let node = Node::new().told(theirs);
@@ -560,4 +561,64 @@ fn a_change_of_lists_leads_to_a_part() {
     let missed = Node::new().told("3 of a b c d e");
     let changed = missed.changed("3 of a b d e ~ > 2 of a b ~");
     assert!(!is_kept_out(OLD, &[&changed, &changed, &missed]));
+}
+
+/// The client cannot reach `a`. Each recorded membership is listed with whether it is in use.
+#[test]
+fn only_a_complete_membership_that_matches_the_reachable_nodes_is_adopted() {
+    const REACHABLE: &str = "2 of b c ~";
+    const RENAMED: &str = "2 of b c d";
+    for (ours, recorded, adopted) in [
+        (OLD, vec![(RENAMED, true)], Some(RENAMED)),
+        (OLD, vec![(RENAMED, false)], None),
+        (OLD, vec![(OLD, true)], None),
+        (OLD, vec![(REACHABLE, true)], None),
+        (OLD, vec![("2 of b x y", true)], None),
+        (REACHABLE, vec![(RENAMED, false)], Some(RENAMED)),
+        (REACHABLE, vec![(OLD, true), (RENAMED, false)], Some(OLD)),
+    ] {
+        let lists: Vec<Membership> = recorded.iter().map(|(list, _)| (*list).into()).collect();
+        let in_use = recorded.iter().map(|(_, is_in_use)| *is_in_use);
+        let found = membership_to_adopt(&ours.into(), &REACHABLE.into(), lists.iter().zip(in_use));
+        assert_eq!(found, adopted.map(Membership::from), "{ours}: {recorded:?}");
+    }
+}
+
+#[test]
+fn an_unseen_node_is_filled_in_only_if_an_abandoned_change_refuses_the_client() {
+    let change = "2 of a b ~ > 2 of a b d";
+    let done = Node::of_list(OLD).changed(change);
+    for (pause, client, is_filled_in) in [
+        (100, "2 of a b x", true),
+        (0, "2 of a b x", false),
+        (100, "2 of a b d", false),
+    ] {
+        let progress = done.later(pause).introduced(client).progress(change);
+        assert_eq!(progress.is_none(), is_filled_in, "{pause} {client}");
+    }
+}
+
+#[test]
+fn only_a_voter_set_of_the_same_size_and_quorum_names_an_unseen_node() {
+    let change = "2 of a b ~ > 2 of a b d";
+    for (former, is_named) in [(OLD, true), ("3 of a b c", false), ("3 of a b c e", false)] {
+        let node = Node::of_list(former).told(change);
+        let candidates = node.record.candidates_for_unseen(&change.into());
+        assert_eq!(candidates.is_some(), is_named, "{former}");
+    }
+}
+
+#[test]
+fn voter_sets_may_be_equal_if_unseen_nodes_explain_every_difference() {
+    for (one, other, expected) in [
+        (OLD, OLD, true),
+        ("2 of a b ~", OLD, true),
+        ("2 of a x ~", OLD, false),
+        ("3 of a b ~", OLD, false),
+        ("2 of a b d", OLD, false),
+    ] {
+        let [one, other] = [one, other].map(|list| Membership::from(list).present);
+        assert_eq!(one.may_equal(&other), expected, "{one}, {other}");
+        assert_eq!(other.may_equal(&one), expected, "{other}, {one}");
+    }
 }

@@ -486,3 +486,27 @@ fn a_process_that_nobody_had_used_has_nothing_to_forget_since_its_start() {
     let kept = durable().then(&unused);
     assert_eq!(kept.unused_since, None, "its memory is older");
 }
+
+/// The server may have evicted the previous record along with locks.
+#[test]
+fn a_new_record_notes_earlier_evictions() {
+    for (evicted_keys, last_eviction) in [(0, None), (1, Some(10 * S))] {
+        let first = Observation {
+            evicted_keys,
+            ..look(10, "r1")
+        };
+        let record = NodeRecord::after_observation(None, &first);
+        assert_eq!(record.last_eviction, last_eviction);
+    }
+}
+
+/// A lower version would look like a rollback to the node's peers.
+#[test]
+fn forgetting_the_announcements_makes_a_later_version() {
+    let record = durable().then(&tell(20, "2 of n b c"));
+    let forgotten = record.without_announcements();
+    assert!(forgotten.memberships.is_empty() && forgotten.announced_ttls.is_empty());
+    assert_eq!(forgotten.memory(), record.memory());
+    assert!(forgotten.includes_version(&record.version()));
+    assert!(!record.includes_version(&forgotten.version()));
+}

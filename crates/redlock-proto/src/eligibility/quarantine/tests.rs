@@ -1,8 +1,10 @@
 use std::collections::BTreeMap;
 
+use super::super::clock_history::DriftAllowance;
+use super::super::clock_offsets::jump_against_peers;
 use super::super::node_record::{AnnouncementTimes, KnownPeer};
 use super::*;
-use crate::observation_interval;
+use crate::{ClockOffset, Drift, Quorum, observation_interval};
 
 /// For all tests.
 impl NodeView {
@@ -330,5 +332,68 @@ fn a_list_that_ours_meets_is_no_reason_to_wait() {
             }
         });
         assert_eq!(until, end, "{told}");
+    }
+}
+
+/// A client with our list notices `d` within 30.25 s, the period in which a membership is in use.
+#[test]
+fn clients_that_keep_ignoring_a_node_are_a_conflict() {
+    let left = MembershipUsage {
+        was_left_by_client: true,
+        ..used(0, 100)
+    };
+    for (joined, usage, is_conflict) in [
+        (69, used(0, 100), true),
+        (70, used(0, 100), false),
+        (0, used(0, 94), true),
+        (0, used(0, 93), false),
+        (0, left, false),
+    ] {
+        let mut known = ["d", "b", "c"].map(|id| node(id, 0));
+        let peer = KnownPeer {
+            first_announced: clock(joined),
+            version: NodeRecord::default().version(),
+        };
+        let record = known[1].record_mut();
+        record.peers.insert("d".to_owned(), peer);
+        record.memberships = [(WITHOUT.into(), usage)].into();
+        let eligibility = GUARD.eligibility(0, &known.map(Some), VotePurpose::Grant);
+        let expected = is_conflict.then_some(MembershipRefusal::Conflict);
+        assert_eq!(eligibility.refusal, expected, "{joined} {usage:?}");
+    }
+}
+
+#[test]
+fn without_the_restart_guard_even_an_unobserved_node_votes() {
+    let off = RestartGuard {
+        guarding: GuardMode::Off,
+        ..GUARD
+    };
+    for (guard, counts) in [(off, true), (GUARD, false)] {
+        let eligibility = guard.eligibility(0, &[None], VotePurpose::Grant);
+        assert_eq!(eligibility.counts_during.contains(&at(100)), counts);
+    }
+}
+
+/// The clock of `a` has gained 5 s on that of `c`. If `b` has kept pace with `a`, then `c` was set
+/// back. If `b` has gained on `a` by more than the allowed drift, both may have jumped.
+#[test]
+fn only_a_peer_within_the_allowed_drift_vouches_for_a_clock() {
+    // The readings are exact to a microsecond.
+    for (former_lead_over_b, has_jumped) in [(1, false), (2, true)] {
+        let mut known = ["a", "b", "c"].map(|id| node(id, 0));
+        for (peer, lead) in [("b", former_lead_over_b), ("c", -5_000_000)] {
+            let offset = ClockOffset {
+                at: clock(90),
+                least: lead,
+                most: lead,
+            };
+            let offsets = &mut known[0].record_mut().clock_offsets;
+            offsets.insert(peer.to_owned(), offset);
+        }
+        let exact = DriftAllowance::new(Drift::NONE);
+        let horizon = Duration::from_secs(30);
+        let jump = jump_against_peers(0, &known.map(Some), Quorum::majority(3), exact, horizon);
+        assert_eq!(jump.is_some(), has_jumped);
     }
 }

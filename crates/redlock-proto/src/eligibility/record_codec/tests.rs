@@ -132,3 +132,27 @@ fn half_a_record_is_none() {
     }
     assert_eq!(super::decode_record(&[("declared", "1")]), None);
 }
+
+/// A write removes the known optional fields that the new record lacks, and no other field.
+#[test]
+fn optional_fields_are_known_and_those_of_other_versions_are_not() {
+    let required = encode_record(&NodeRecord::default());
+    for name in encode_record(&full()).keys() {
+        let is_optional = !required.contains_key(name);
+        assert_eq!(is_known_optional_field(name), is_optional, "{name}");
+    }
+    assert!(!is_known_optional_field("future:1"));
+}
+
+#[test]
+fn each_state_loss_has_its_name_of_format_1() {
+    for (loss, name) in [
+        (StateLoss::NoRecord, "made"),
+        (StateLoss::Restarted, "restarted"),
+        (StateLoss::Promoted, "promoted"),
+        (StateLoss::RolledBack, "rolled back"),
+    ] {
+        assert_eq!(loss.to_text(), name);
+        assert_eq!(StateLoss::from_text(name), Some(loss));
+    }
+}

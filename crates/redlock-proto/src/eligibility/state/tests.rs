@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::fixtures::{Client, Server, main_connection, side_connection};
-use crate::types::{NewNodeAssumption, QuarantineCause, Ttl};
-use crate::{MembershipRefusal, Quorum, SlotState, VoteRefusal};
+use crate::types::{GuardMode, NewNodeAssumption, QuarantineCause, Ttl};
+use crate::{LeaseTerms, MembershipRefusal, NodeSet, Quorum, QuorumSize, SlotState, VoteRefusal};
 
 const MAX_TTL: Ttl = Ttl::from_millis(20_000);
 const NODE: NodeId = NodeId(0);
@@ -453,4 +453,282 @@ fn a_single_node_that_lost_its_data_learns_the_age_of_the_list() {
     let lists = client.snapshot().recorded_memberships(NODE);
     let ours = lists.iter().find(|list| list.is_ours).unwrap();
     assert!(ours.begun > Duration::from_secs(90), "{lists:#?}");
+}
+
+fn nodes<const N: usize>(nodes: [usize; N]) -> NodeSet {
+    nodes.into_iter().map(NodeId).collect()
+}
+
+/// The wall clock at `at(seconds)` of a server whose clock has no lead.
+fn wall_micros(seconds: u64) -> u64 {
+    at(seconds).as_nanos() / 1000
+}
+
+/// The later client has no clock history, and relies on the offsets in the records.
+#[test]
+fn a_later_client_delays_the_grants_of_a_clock_that_jumped_before_it_started() {
+    let (_, servers) = running::<3>();
+    let grants_with = |leads: [u64; 3], clock_guard| {
+        let mut servers = servers.clone();
+        for (server, lead) in servers.iter_mut().zip(leads) {
+            server.clock_lead = Duration::from_secs(lead);
+        }
+        let settings = EligibilitySettings {
+            clock_guard,
+            ..settings(3)
+        };
+        let mut later = Client::new(settings, at(3));
+        later.observe_all(&mut servers, at(3));
+        later.observe_all(&mut servers, at(5));
+        [0, 1, 2].map(|node| later.grant_counts(node, at(5)))
+    };
+    assert_eq!(grants_with([0, 0, 0], GuardMode::On), [true; 3]);
+    assert_eq!(grants_with([9, 0, 0], GuardMode::On), [false, true, true]);
+    assert_eq!(grants_with([9, 0, 0], GuardMode::Off), [true; 3]);
+    let third_set_back = grants_with([9, 9, 0], GuardMode::On);
+    assert_eq!(third_set_back, [true; 3]);
+}
+
+#[test]
+fn offsets_are_recorded_only_for_connected_peers_with_a_recent_reading() {
+    let (mut client, [mut first, mut second, _]) = running();
+    let dates = |server: &Server| {
+        let offsets = server.record.as_ref().unwrap().clock_offsets.values();
+        offsets.map(|offset| offset.at).collect::<Vec<_>>()
+    };
+    let _ = client.observe(0, &mut first, at(5));
+    let _ = client.observe(1, &mut second, at(8));
+    let _ = client.observe(0, &mut first, at(8));
+    assert_eq!(dates(&first), [8, 0].map(wall_micros), "the third is stale");
+    let _ = client.observe(1, &mut second, at(10));
+    client.disconnect(1, at(10));
+    let _ = client.observe(0, &mut first, at(10));
+    assert_eq!(dates(&first), [8, 0].map(wall_micros), "the second is down");
+    let last = client.machine.last_clock_reading(NODE);
+    assert_eq!(last, Some(first.read_clock(at(10))));
+}
+
+#[test]
+fn an_attempt_waits_for_delayed_grants_only_if_it_needs_them() {
+    let (mut client, [mut server, ..]) = running::<3>();
+    let terms = LeaseTerms {
+        ttl: MAX_TTL,
+        min_validity: Duration::from_secs(10),
+    };
+    let latest_start = |client: &Client, connected| {
+        let start = (client.snapshot()).latest_lease_start(connected, terms, at(1));
+        at(1).until(start).as_millis()
+    };
+    // 20 s, less 202 ms of drift and the minimum validity.
+    assert_eq!(latest_start(&client, nodes([0, 1, 2])), 9798);
+    server.clock_lead = Duration::from_secs(3);
+    let _ = (client.machine).handle_clock_reading(NODE, server.read_clock(at(1)));
+    assert_eq!(latest_start(&client, nodes([0, 1, 2])), 0);
+    assert_eq!(latest_start(&client, nodes([0, 1])), 9798);
+    assert!(!client.grant_counts(0, at(1)));
+    assert_eq!(
+        client.refusal(0, at(1)),
+        None,
+        "the lease outlasts the delay"
+    );
+}
+
+#[test]
+fn our_wall_clock_is_confirmed_by_a_quorum_and_rejected_by_the_median() {
+    let (mut client, _) = running::<3>();
+    let check = |client: &Client, ours| {
+        let skew = Duration::from_secs(2);
+        let snapshot = client.snapshot();
+        [
+            snapshot.quorum_confirms_clock(wall_micros(ours), at(5), skew),
+            snapshot.accepts_clock(wall_micros(ours), at(5), skew),
+        ]
+    };
+    assert_eq!(check(&client, 7), [true, true]);
+    assert_eq!(check(&client, 8), [false, false]);
+    client.disconnect(0, at(5));
+    client.disconnect(1, at(5));
+    assert_eq!(check(&client, 8), [false, true], "one clock proves nothing");
+}
+
+#[test]
+fn a_node_that_loads_a_backup_is_quarantined_as_rolled_back() {
+    let (mut client, mut servers) = running::<1>();
+    let backup = servers[0].record.clone();
+    client.observe_all(&mut servers, at(2));
+    assert_eq!(client.snapshot().state_lost_at(NODE), None);
+    assert_eq!(client.snapshot().nodes_rolled_back_since(0), nodes([]));
+    servers[0].restart(at(4));
+    servers[0].record = backup;
+    client.observe_all(&mut servers, at(4));
+    let quarantined = VoteRefusal::Quarantined {
+        left: Duration::from_millis(22_200),
+        cause: QuarantineCause::RolledBack,
+    };
+    assert_eq!(client.refusal(0, at(4)), Some(quarantined));
+    let at_its_end = at(4) + Duration::from_millis(22_200);
+    assert_eq!(
+        client.refusal(0, at_its_end),
+        Some(VoteRefusal::NotObserved)
+    );
+    let snapshot = client.snapshot();
+    assert_eq!(snapshot.state_lost_at(NODE), Some(at(4)));
+    assert_eq!(snapshot.nodes_rolled_back_since(wall_micros(4)), nodes([0]));
+    assert_eq!(snapshot.nodes_rolled_back_since(wall_micros(5)), nodes([]));
+}
+
+#[test]
+fn vouching_for_new_nodes_covers_a_flush_but_not_another_server() {
+    for (new_nodes, is_restarted, is_replaced) in [
+        (NewNodeAssumption::HoldNoLocks, false, false),
+        (NewNodeAssumption::HoldNoLocks, true, true),
+        (NewNodeAssumption::Unknown, false, true),
+    ] {
+        let settings = EligibilitySettings {
+            new_nodes,
+            ..settings(1)
+        };
+        let mut servers = [Server::declared_new(1)];
+        let mut client = Client::new(settings, at(0));
+        client.observe_all(&mut servers, at(0));
+        servers[0].flush();
+        servers[0].is_declared_new = true;
+        if is_restarted {
+            servers[0].restart(at(1));
+        }
+        client.observe_all(&mut servers, at(1));
+        assert_eq!(client.grant_counts(0, at(1)), !is_replaced, "{new_nodes:?}");
+    }
+}
+
+#[test]
+fn a_cluster_member_with_a_record_is_never_unused() {
+    let (_, [with_record]) = running();
+    let member = Some(SlotState::Stable);
+    for (mut server, slot, is_unused) in [
+        (with_record.clone(), None, true),
+        (with_record, member, false),
+        (Server::declared_new(1), member, true),
+    ] {
+        server.storage.slot = slot;
+        server.started = at(0);
+        assert_eq!(server.report(at(5)).unused_for(), None);
+        server.storage.looks_unused = true;
+        let expected = is_unused.then_some(Duration::from_secs(5));
+        assert_eq!(server.report(at(5)).unused_for(), expected);
+    }
+}
+
+/// The first node gets a new id while only one of three clients can reach it. A lease with 10 % of
+/// drift and the margin last 24 s.
+#[test]
+fn a_client_adopts_the_id_of_an_unreachable_node_once_no_lease_can_rely_on_it() {
+    let (mut cut_off, mut servers) = running::<3>();
+    cut_off.disconnect(0, at(0));
+    servers[0].flush();
+    let mut connected = Client::new(settings(3), at(0));
+    connected.observe_all(&mut servers, at(0));
+    let mut never_connected = Client::new(settings(3), at(0));
+    for second in [2, 12, 23, 24] {
+        connected.observe_all(&mut servers, at(second));
+        for client in [&mut cut_off, &mut never_connected] {
+            for node in [1, 2] {
+                let _ = client.observe(node, &mut servers[node], at(second));
+            }
+        }
+        let theirs = &connected.snapshot().membership;
+        assert_eq!(cut_off.snapshot().membership == *theirs, second == 24);
+        let adopted = &never_connected.snapshot().membership;
+        assert_eq!(adopted.is_complete(), second == 24, "{adopted}");
+    }
+}
+
+#[test]
+fn other_clients_are_checked_once_the_complete_membership_is_announced() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let mut client = Client::new(settings(3), at(0));
+    let pending = [0, 1, 2, 0].map(|node| {
+        let _ = client.observe(node, &mut servers[node], at(0));
+        client.snapshot().is_other_clients_check_pending(NODE)
+    });
+    assert_eq!(pending, [false, false, true, false]);
+    assert_eq!(client.snapshot().announced_nodes(), nodes([]));
+    client.observe_all(&mut servers, at(0));
+    assert_eq!(client.snapshot().announced_nodes(), nodes([0, 1, 2]));
+}
+
+#[test]
+fn monitoring_tells_our_list_from_a_later_one() {
+    let (mut first, mut servers) = running::<3>();
+    let mut others = [1, 8, 9].map(Server::declared_new);
+    others[0] = servers[0].clone();
+    Client::new(settings(3), at(3)).observe_all(&mut others, at(3));
+    servers[0] = others[0].clone();
+    first.observe_all(&mut servers, at(5));
+    let lists = first.snapshot().recorded_memberships(NODE);
+    let summary = lists.iter().map(|list| {
+        assert!(list.may_hold_locks && !list.keeps_ours_out && !list.hinders_ours);
+        (list.is_ours, list.misses_ours, list.begun.as_secs())
+    });
+    let summary: Vec<_> = summary.collect();
+    assert_eq!(summary, [(true, false, 5), (false, true, 2)]);
+    assert!(first.snapshot().active_quorums().may_be_held_on(nodes([])));
+}
+
+#[test]
+fn a_client_learns_the_longest_lease_of_other_clients() {
+    let (_, mut servers) = running::<1>();
+    let short = Ttl::from_millis(1000);
+    let settings = EligibilitySettings::usual(Quorum::majority(1), short);
+    let mut client = Client::new(settings, at(1));
+    assert_eq!(client.snapshot().longest_announced_ttl(), short);
+    client.observe_all(&mut servers, at(1));
+    assert_eq!(client.snapshot().longest_announced_ttl(), MAX_TTL);
+    let view = client.snapshot().views()[0].as_ref().unwrap();
+    assert_eq!(Some(&view.record), servers[0].record.as_ref());
+}
+
+#[test]
+fn wait_queues_move_to_the_next_list_once_the_change_is_closed() {
+    let change = Quorum::majority(1).with_next(nodes([1]), QuorumSize::Majority);
+    let settings = EligibilitySettings::usual(change.unwrap(), MAX_TTL);
+    let mut servers = [1, 2].map(Server::declared_new);
+    let mut client = Client::new(settings, at(0));
+    for (second, hosts) in [(0, 0), (15, 0), (30, 0), (32, 1)] {
+        client.observe_all(&mut servers, at(second));
+        let candidates = client.snapshot().queue_node_candidates();
+        assert_eq!(candidates, nodes([hosts]), "at {second} s");
+    }
+}
+
+/// The later client has never seen the newer data, but the node's peers have noted its version.
+#[test]
+fn a_later_client_learns_of_a_rollback_from_the_peers() {
+    let (mut first, mut servers) = running::<3>();
+    let backup = servers[0].record.clone();
+    first.observe_all(&mut servers, at(2));
+    servers[0].restart(at(4));
+    servers[0].record = backup;
+    let mut later = Client::new(settings(3), at(4));
+    later.observe_all(&mut servers, at(4));
+    let grants = [0, 1, 2].map(|node| later.grant_counts(node, at(4)));
+    assert_eq!(grants, [false, true, true]);
+    assert_eq!(later.snapshot().nodes_rolled_back_since(0), nodes([0]));
+}
+
+/// A client of one node pauses, and clients of three nodes start meanwhile. The paused client may
+/// hold locks, so it must keep announcing itself.
+#[test]
+fn a_client_that_has_had_votes_is_never_excluded_as_a_subset() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let mut paused = Client::new(settings(1), at(0));
+    paused.observe_all(&mut servers[..1], at(0));
+    paused.observe_all(&mut servers[..1], at(1));
+    Client::new(settings(3), at(100)).observe_all(&mut servers, at(100));
+    let new = Client::new(settings(1), at(102));
+    let is_excluded = [new, paused].map(|mut client| {
+        client.observe_all(&mut servers[..1], at(102));
+        client.snapshot().views()[0].as_ref().unwrap().is_excluded
+    });
+    assert_eq!(is_excluded, [true, false]);
 }

@@ -171,3 +171,12 @@ fn an_answer_to_an_earlier_cycle_counts_for_nothing_in_this_one() {
         "not won: it is asked in this cycle, too"
     );
 }
+
+#[test]
+fn consecutive_leases_are_staggered_evenly() {
+    for start in [0.0, 0.25, 0.5, 0.75] {
+        let fractions = (0..100).map(stagger_fraction);
+        let in_quarter = fractions.filter(|fraction| (start..start + 0.25).contains(fraction));
+        assert!((23..=27).contains(&in_quarter.count()), "{start}");
+    }
+}

@@ -488,3 +488,81 @@ proptest! {
         }
     }
 }
+
+/// A stray command may set the key at any time, so releases are repeated for this long.
+#[test]
+fn the_longest_ttl_covers_every_extension_and_renewals_keep_theirs() {
+    let mut hold = held();
+    assert_eq!(hold.longest_ttl(), TTL);
+    let long = Ttl::from_millis(5000);
+    assert_eq!(hold.begin_extension(long, at(10)), Some(at(988)));
+    assert_eq!(hold.begin_extension(TTL, at(988)), None);
+    assert_eq!(hold.longest_ttl(), long);
+    assert_eq!(hold.ttl(), TTL);
+}
+
+#[test]
+fn validity_counts_from_the_request_and_max_hold_from_the_win() {
+    let mut hold = LeaseState::exact(Quorum::majority(1), TTL, FenceProposal::Off, at(5));
+    hold.handle_acquire_reply(NodeId(0), Vote::Granted, RaiseOutcome::NoToken, at(9));
+    assert!(!hold.is_held());
+    assert_eq!(hold.next_step(at(9)), AttemptStep::Held);
+    let max_hold = Duration::from_secs(3);
+    hold.start_holding(None, Some(max_hold), at(9));
+    assert!(hold.is_held() && !hold.has_auto_renewal());
+    assert_eq!(hold.deadline(at(9)), Some(at(1005)));
+    assert_eq!([hold.sent_at(), hold.held_since()], [at(5), at(9)]);
+    assert_eq!(hold.max_hold(), max_hold);
+}
+
+#[test]
+fn a_node_is_released_once_the_lease_is_over_and_it_needs_no_release() {
+    let mut hold = held();
+    hold.handle_withdrawn(NodeId(1));
+    hold.handle_withdrawn(NodeId(2));
+    let released = |hold: &LeaseState| [0, 1, 2].map(|node| hold.is_released(NodeId(node)));
+    assert_eq!(
+        released(&hold),
+        [false; 3],
+        "a restore may still set the key"
+    );
+    assert!(hold.take_needed_release(NodeId(0)).is_some());
+    assert_eq!(released(&hold), [true, false, true], "node 1 has granted");
+}
+
+#[test]
+fn a_grant_is_unknown_from_its_deadline_on() {
+    assert_eq!(held().last_vote(NodeId(0), at(987)), Vote::Granted);
+    assert_eq!(held().last_vote(NodeId(0), at(988)), Vote::Unknown);
+}
+
+#[test]
+fn the_watchdog_repeats_an_overdue_renewal_that_is_in_flight() {
+    let mut hold = held();
+    hold.start_holding(Some(RenewalState::new(TTL, at(0), 0.0)), None, at(2));
+    assert!(hold.has_auto_renewal() && !hold.is_renewal_overdue(at(200)));
+    let all = nodes([0, 1, 2]);
+    assert_eq!(hold.nodes_to_renew_on_takeover(all, at(3)), nodes([]));
+    assert_eq!(hold.nodes_to_renew(all, at(200)), all);
+    hold.handle_renewed(NodeId(0), at(200), Vote::Granted, at(201));
+    assert_eq!(hold.unanswered_since(NodeId(0)), None);
+    assert_eq!(hold.unanswered_since(NodeId(1)), Some(at(200)));
+    assert!(hold.is_renewal_overdue(at(500)));
+    assert_eq!(hold.nodes_to_renew_on_takeover(all, at(500)), nodes([1, 2]));
+    assert!(!hold.is_renewal_overdue(at(988)), "the lease has expired");
+}
+
+/// The jump may have expired the key of a lease that lasts 300 ms longer.
+#[test]
+fn after_a_clock_jump_the_attempt_waits_until_its_grant_counts() {
+    let mut hold = of_exact_clocks(1, QuorumSize::Majority);
+    let mut jumps = ClockJumps::new(hold.quorum, Duration::ZERO, TTL.as_duration());
+    let jump = Duration::from_millis(300);
+    jumps.record_jump(NodeId(0), ClockReading::at(at(1), 0), jump);
+    hold.handle_clock_jumps(Arc::new(jumps));
+    hold.granted(0, RaiseOutcome::NoToken);
+    assert_eq!(hold.next_step(at(300)), AttemptStep::Wait(at(301)));
+    assert_eq!(hold.deadline(at(300)), None);
+    assert_eq!(hold.next_step(at(301)), AttemptStep::Held);
+    assert_eq!(hold.deadline(at(301)), Some(at(700)));
+}

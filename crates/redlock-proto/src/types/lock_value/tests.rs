@@ -55,3 +55,21 @@ fn what_cannot_be_printed_is_escaped() {
             .any(char::is_control)
     );
 }
+
+/// Clients of 0.1.0 write 32 random digits, which may happen to have the version of a UUID.
+#[test]
+fn only_a_plausible_uuid_has_a_time() {
+    for (value, time) in [
+        ("a:00000000000570008000000000000000", Some(5)),
+        ("a:00000000000570000000000000000000", None),
+        ("a:ffffffffffff70008000000000000000", None),
+    ] {
+        let found = LockValue::new(value.as_bytes()).requested_at_ms();
+        assert_eq!(found, time, "{value}");
+    }
+}
+
+#[test]
+fn a_value_keeps_bytes_that_are_no_text() {
+    assert_eq!(LockValue::new(b"\xff\0a").as_bytes(), b"\xff\0a");
+}

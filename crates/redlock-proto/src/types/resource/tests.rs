@@ -1,3 +1,5 @@
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use super::*;
 
 #[test]
@@ -79,4 +81,13 @@ fn a_semaphore_has_a_key_for_each_slot() {
         "one wait queue, whatever each client says"
     );
     assert_ne!(semaphore, plain);
+}
+
+/// The wait queues of a client are a hash map by resource.
+#[test]
+fn resources_are_hashed_by_their_keys() {
+    let hash = |resource| BuildHasherDefault::<DefaultHasher>::default().hash_one(resource);
+    let prefixed = Resource::parse(&KeyPrefix::parse("app:").unwrap(), "a").unwrap();
+    assert_eq!(hash(prefixed), hash(Resource::named("app:a")));
+    assert_ne!(hash(Resource::named("a")), hash(Resource::named("b")));
 }

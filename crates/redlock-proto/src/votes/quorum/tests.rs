@@ -152,3 +152,12 @@ proptest! {
         prop_assert_eq!(quorum.highest_reached_by_quorum(|node| values[node.0]), best);
     }
 }
+
+#[test]
+fn a_next_list_equals_the_current_one_only_with_the_same_nodes_and_quorum() {
+    let majority = QuorumSize::Majority;
+    assert!(joint(3, majority, 0..3, QuorumSize::Exactly(2)).next_equals_current());
+    assert!(!joint(3, majority, 0..3, QuorumSize::Exactly(3)).next_equals_current());
+    assert!(!joint(3, majority, 1..4, majority).next_equals_current());
+    assert!(!Quorum::majority(3).next_equals_current());
+}

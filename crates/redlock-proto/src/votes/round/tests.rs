@@ -168,3 +168,15 @@ fn permutations(n: usize) -> Vec<Vec<usize>> {
     extend(&mut Vec::new(), n, &mut all);
     all
 }
+
+#[test]
+fn a_lock_is_in_doubt_until_a_quorum_has_granted_or_cannot_have_the_key() {
+    for votes in vectors(3) {
+        let mut round = Round::new(Quorum::majority(3));
+        for (node, vote) in votes.iter().enumerate() {
+            round.handle_vote(NodeId(node), *vote);
+        }
+        let is_certain = count(&votes, Vote::Granted) >= 2 || count(&votes, Vote::Denied) >= 2;
+        assert_eq!(round.is_in_doubt(), !is_certain, "{votes:?}");
+    }
+}

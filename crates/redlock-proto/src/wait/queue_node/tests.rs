@@ -96,3 +96,9 @@ fn when_something_is_wrong_a_release_calls_wherever_somebody_may_wait() {
     }
     assert!(left_out > 0, "and not everywhere");
 }
+
+/// Clients of different versions must choose the same queue node.
+#[test]
+fn the_hash_never_changes() {
+    assert_eq!(rendezvous_hash("job", IDS[0]), 0x1f6b_9cd8_01bc_ff09);
+}

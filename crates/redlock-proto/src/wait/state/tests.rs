@@ -422,3 +422,141 @@ fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
         "it stays free for a node timeout"
     );
 }
+
+#[test]
+fn a_writer_that_backs_off_keeps_readers_out_only_if_it_will_try_again() {
+    let claim = Claim::mutex("job");
+    let outage = RetryableFailure::Outage(Duration::ZERO);
+    for (failure, now, has_intent) in [
+        (TAKEN, 29_749, true),
+        (TAKEN, 29_750, false),
+        (outage, 1, false),
+    ] {
+        let mut queues = Queues::new();
+        let mut writer = caller(&claim, WaitMode::Backoff, 'a');
+        writer.terms.retry = RetryPolicy::fixed(5, NODE_TIMEOUT);
+        let attempt = writer.attempts(&mut queues, 0);
+        let retry = writer.handle_failed(&mut queues, attempt, (failure, "failed"), at(now), 0);
+        assert_eq!(retry, Ok(()));
+        let intent = QueueMessage::SetIntent(1, Some(NODE_TIMEOUT + INTENT_MARGIN));
+        assert_eq!(messages(&mut queues).pop(), has_intent.then_some(intent));
+        assert_eq!(writer.is_waiting(), has_intent);
+    }
+}
+
+#[test]
+fn a_notification_lasts_until_the_attempt_begins() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let mut head = caller(&claim, WaitMode::InQueue, 'a');
+    head.fails(&mut queues, TAKEN, "taken");
+    assert!(!head.is_notified(&mut queues));
+    queues.handle_notified(claim.first_resource(), NODE, None);
+    assert!(head.is_notified(&mut queues));
+    head.attempts(&mut queues, 2);
+    assert!(!head.is_notified(&mut queues));
+}
+
+/// A permit that the head finds by itself suggests that more are free. A released one does not.
+#[test]
+fn followers_attempt_only_after_a_permit_that_no_release_has_freed() {
+    for (permits, is_released, admitted) in [(9, false, 2), (9, true, 0), (1, false, 0)] {
+        let semaphore = Resource::named("job").to_semaphore(0..permits);
+        let claim = Claim::slot(&semaphore, 0);
+        let mut queues = Queues::new();
+        let [mut head, mut rest @ ..] =
+            ['a', 'b', 'c', 'd', 'e'].map(|name| caller(&claim, WaitMode::InQueue, name));
+        head.fails(&mut queues, TAKEN, "taken");
+        for waiter in &mut rest {
+            waiter.waits_behind(&mut queues, 1);
+        }
+        if is_released {
+            queues.handle_notified(&semaphore, NODE, Some(0));
+        } else {
+            head.is_told(&mut queues, ours());
+        }
+        head.attempts(&mut queues, 2);
+        head.handle_acquired(&mut queues);
+        let steps = rest.map(|mut waiter| waiter.next_step(&mut queues, at(3)));
+        let attempts = steps.iter().filter(
+            |step| matches!(step, WaitStep::Attempt(attempt) if attempt.role == Role::Follower),
+        );
+        assert_eq!(attempts.count(), admitted, "{permits} {is_released}");
+    }
+}
+
+#[test]
+fn only_odd_attempts_of_a_head_fail_early() {
+    let claim = Claim::mutex("job");
+    for (mode, expected) in [
+        (WaitMode::InQueue, [true, false, true]),
+        (WaitMode::Backoff, [false; 3]),
+    ] {
+        let mut queues = Queues::new();
+        let mut waiter = caller(&claim, mode, 'a');
+        let fails_early = [1, 2, 3].map(|number| {
+            let attempt = waiter.attempts(&mut queues, 1);
+            assert_eq!(attempt.number, number);
+            assert_eq!(attempt.reports_holder, mode == WaitMode::Backoff);
+            waiter.fails(&mut queues, TAKEN, "taken");
+            waiter.next_step(&mut queues, at(1));
+            queues.handle_notified(claim.first_resource(), NODE, None);
+            attempt.fails_early()
+        });
+        assert_eq!(fails_early, expected);
+    }
+}
+
+#[test]
+fn a_release_is_handed_over_to_a_local_waiter_of_the_same_turn() {
+    let claim = Claim::mutex("job");
+    let mut queues = Queues::new();
+    let [mut holder, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
+    holder.attempts(&mut queues, 0);
+    next.waits_behind(&mut queues, 0);
+    holder.handle_acquired(&mut queues);
+    next.is_told(&mut queues, behind(2));
+    let of_reader = queues.promise_hand_over(&Claim::reader("job"));
+    assert_eq!(of_reader, KeySet::EMPTY, "other readers may remain");
+    assert_eq!(queues.promise_hand_over(&claim), claim.all_keys());
+    queues.woken.clear();
+    queues.handle_released(claim.first_resource(), None, at(2));
+    assert_eq!(queues.woken, ['b']);
+    next.attempts(&mut queues, 2);
+    next.handle_acquired(&mut queues);
+    let leave = QueueMessage::Leave(NODE, AccessMode::Exclusive);
+    assert_eq!(messages(&mut queues), [leave]);
+    assert_eq!(queues.promise_hand_over(&claim), KeySet::EMPTY);
+}
+
+#[test]
+fn a_client_without_waiters_passes_the_lock_on() {
+    let resource = Resource::named("job");
+    let mut queues = Queues::new();
+    queues.handle_notified(&resource, NODE, None);
+    queues.handle_first_in_line(&resource, NODE, at(0), 0);
+    queues.handle_released(&resource, None, at(0));
+    queues.handle_downgraded(&resource);
+    let expected = [
+        QueueMessage::Leave(NODE, AccessMode::Exclusive),
+        QueueMessage::Leave(NODE, AccessMode::Exclusive),
+        QueueMessage::NotifyNext(AccessMode::Exclusive),
+        QueueMessage::NotifyNext(AccessMode::Shared),
+    ];
+    assert_eq!(messages(&mut queues), expected);
+}
+
+#[test]
+fn a_waiter_for_two_names_moves_to_the_queue_of_the_taken_one() {
+    let [a, b] = ["a", "b"].map(Resource::named);
+    let claim = Claim::many(vec![a.clone(), b.clone()]);
+    let mut queues = Queues::new();
+    let mut waiter = caller(&claim, WaitMode::InQueue, 'a');
+    let failure = RetryableFailure::Contended {
+        taken: Some(1),
+        is_split: false,
+    };
+    waiter.fails(&mut queues, failure, "taken");
+    assert_eq!(waiter.awaited_resource(), &b);
+    assert!(queues.has_local_waiter(&b) && !queues.has_local_waiter(&a));
+}
