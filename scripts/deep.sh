@@ -36,7 +36,7 @@ model        12 src/proto                                make model
 sim-bugs     30 src                                      make sim-bugs
 simulation   45 src                                      make sim SEEDS=100000
 servers      60 src/node|scripts/servers|scripts/matrix  make matrix
-mutants      120 src/proto                               make mutants
+mutants      90 src/proto                                make mutants
 END
 }
 
