@@ -1,19 +1,20 @@
 -- Runs commands, unless a later holder has stamped one of the stamp keys.
 --
--- KEYS: the stamp keys.
--- ARGV: the fencing token; the stamps' expiry in milliseconds, or 0 for none; and then for each
--- command the number of its words, followed by the words.
+-- KEYS: the stamp keys, and possibly one more key that only a Cluster's routing sees.
+-- ARGV: the fencing token; the stamps' expiry in milliseconds, or 0 for none; the number of stamp
+-- keys; and then for each command the number of its words, followed by the words.
 --
 -- Returns {outcome, index, detail}, where the index of a stamp key or a command counts from 0.
 
 local token, expiry = ARGV[1], ARGV[2]
+local stamp_keys = {unpack(KEYS, 1, tonumber(ARGV[3]))}
 
 local function error_of(reply)
   return type(reply) == 'table' and reply.err
 end
 
 -- Check all stamps before the first write, so that a refusal changes nothing.
-for i, key in ipairs(KEYS) do
+for i, key in ipairs(stamp_keys) do
   local stamp = redis.pcall('GET', key)
   local failure = error_of(stamp)
   if failure and not string.find(failure, 'WRONGTYPE', 1, true) then
@@ -31,7 +32,7 @@ for i, key in ipairs(KEYS) do
   end
 end
 
-for _, key in ipairs(KEYS) do
+for _, key in ipairs(stamp_keys) do
   if expiry == '0' then
     redis.call('SET', key, 'fence:' .. token)
   else
@@ -40,7 +41,7 @@ for _, key in ipairs(KEYS) do
 end
 
 local replies = {}
-local at = 3
+local at = 4
 while at <= #ARGV do
   local words = tonumber(ARGV[at])
   -- Return a failure as a value. A Cluster client retries some error replies, which would run the

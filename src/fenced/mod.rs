@@ -55,7 +55,8 @@ const INEXACT_INTEGER_MIN: u64 = 1 << 53;
 ///   then accepted until the current holder has made its next call. An evicted or deleted stamp has
 ///   the same effect.
 /// - On a Redis Cluster, the stamp keys and all keys of the commands must be in one slot: give them
-///   the same hash tag, as in `{cart:7}:fence` and `{cart:7}:items`.
+///   the same hash tag, as in `{cart:7}:fence` and `{cart:7}:items`. While that slot migrates, calls
+///   fail with `TRYAGAIN` or `ASK` and change nothing. A stamp key without a tag lacks this protection.
 /// - A script cannot run `MULTI`, `WATCH`, `EVAL` or `SUBSCRIBE`, and no command blocks in it.
 /// - Replies have their RESP2 form. An integer reply from 2^53 on is an error, because Lua rounds
 ///   it; `GET` returns such a number exactly.
@@ -181,8 +182,12 @@ impl Fenced<'_> {
         for key in &self.stamp_keys {
             invocation.key(key);
         }
+        if let Some(key) = absent_key_in_slot_of(&self.stamp_keys[0]) {
+            invocation.key(key);
+        }
         invocation.arg(self.guard.fence());
         invocation.arg(self.stamp_expiry_millis()?);
+        invocation.arg(self.stamp_keys.len());
         for command in request.commands() {
             let words = command.args_iter();
             ensure_in_range(
@@ -243,6 +248,19 @@ impl Fenced<'_> {
             _ => Err(unexpected_reply("not a reply of the fencing script")),
         }
     }
+}
+
+/// Returns a key that never exists, in the Cluster slot of `stamp_key`; `None` without a hash tag.
+///
+/// The script cannot declare the keys of its commands, because only the server knows which
+/// arguments are keys. While their slot migrates, it could run on a master that has the stamp but
+/// not the data. Both masters refuse a script that declares an absent key beside another one.
+fn absent_key_in_slot_of(stamp_key: &[u8]) -> Option<Vec<u8>> {
+    let open = stamp_key.iter().position(|byte| *byte == b'{')?;
+    let length = stamp_key[open + 1..]
+        .iter()
+        .position(|byte| *byte == b'}')?;
+    (length > 0).then(|| [stamp_key, b":absent"].concat())
 }
 
 /// The outcome, the index of a stamp key or a command, and the details; see `fenced.lua`.

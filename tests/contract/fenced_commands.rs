@@ -232,3 +232,40 @@ async fn keys_of_one_slot_are_fenced_on_a_cluster() {
     assert!(calls.await.unwrap().unwrap_err().is_stale());
     assert_eq!(value(&cluster, 0, BALANCE).as_deref(), Some("90"));
 }
+
+/// The stamp and the balance are still on the old master, and the log does not exist yet. A script
+/// that declared only the stamp would change the balance, and then fail on the log.
+#[tokio::test]
+async fn a_call_changes_nothing_while_its_slot_migrates() {
+    let (_node, redlock, _) = store().await;
+    let cluster = LocalCluster::builder().nodes(3);
+    let cluster = cluster.cluster_mode(ClusterMode::Joined { masters: 3 });
+    let cluster = cluster.start().unwrap();
+    let mut connections = Vec::new();
+    for member in 0..3 {
+        let client = Client::open(("127.0.0.1", cluster.port(member))).unwrap();
+        connections.push(client.get_connection().unwrap());
+    }
+    let guard = redlock.lock(LOCK).await.unwrap();
+    let account = guard.fenced(STAMP).unwrap();
+    let deposit = Cmd::set(BALANCE, 100);
+    let mut members = connections.iter_mut();
+    let owner = members.position(|member| account.query::<()>(&deposit, member).is_ok());
+    let [source, target] = connections
+        .get_disjoint_mut([owner.unwrap(), (owner.unwrap() + 1) % 3])
+        .unwrap();
+    let target_id: String = cmd("CLUSTER").arg("MYID").query(target).unwrap();
+    let slot: u16 = cmd("CLUSTER")
+        .arg("KEYSLOT")
+        .arg(STAMP)
+        .query(source)
+        .unwrap();
+    let mut migrate = cmd("CLUSTER");
+    migrate.arg("SETSLOT").arg(slot).arg("MIGRATING");
+    migrate.arg(target_id).exec(source).unwrap();
+
+    let mut withdraw = pipe();
+    withdraw.decr(BALANCE, 10).rpush("{account}:log", -10);
+    account.query::<()>(&withdraw, source).unwrap_err();
+    assert_eq!(Cmd::get(BALANCE).query::<i64>(source).unwrap(), 100);
+}
