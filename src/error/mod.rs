@@ -506,7 +506,8 @@ impl fmt::Display for Released {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Drained {
-    /// No lock was held any more when the drain ended.
+    /// No lock was held any more when the drain ended. That is also so if a `shutdown`, or the
+    /// timeout of another drain, has ended the locks.
     InTime,
     /// Locks were still held at the timeout. Their guards report [`Loss::ShutDown`], and their keys
     /// stay on the nodes until they expire.

@@ -87,6 +87,9 @@ enum Stage {
     Lost(EndReason),
     /// The final stage: the lease was released or lost, or the attempt failed.
     Over,
+    /// Like `Over`, but no node gets a release, because the holder may still be working. The keys
+    /// keep other clients out until the last deadline that the holder has seen.
+    Abandoned,
 }
 
 /// The next step of an attempt after a quorum has granted the lock.
@@ -384,7 +387,7 @@ impl LeaseState {
     /// Returns the time until which the lock is exclusively ours. `None` if that time has passed,
     /// or if too many nodes have lost our keys.
     pub fn deadline(&self, now: Moment) -> Option<Moment> {
-        if let Stage::Lost(_) | Stage::Over = self.stage {
+        if let Stage::Lost(_) | Stage::Over | Stage::Abandoned = self.stage {
             return None;
         }
         let deadline = self.quorum_deadline(now)?.min(self.hold_until);
@@ -568,14 +571,11 @@ impl LeaseState {
         if self.stage != Stage::Held {
             return lost;
         }
-        self.stage = Stage::Over;
-        if reason == EndReason::Abandoned {
-            // The holder may still be working, so no node gets a release. The keys keep other
-            // clients out until the last deadline that the holder has seen.
-            for node in &mut self.nodes {
-                node.set_status = None;
-            }
-        }
+        self.stage = if reason == EndReason::Abandoned {
+            Stage::Abandoned
+        } else {
+            Stage::Over
+        };
         Some(reason)
     }
 
@@ -586,6 +586,9 @@ impl LeaseState {
     /// request or never got it. Nodes whose reply was lost are included, as the Redlock
     /// specification requires.
     pub fn take_needed_release(&mut self, node: NodeId) -> Option<SetStatus> {
+        if self.stage == Stage::Abandoned {
+            return None;
+        }
         self.stage = Stage::Over;
         self.nodes[node.0].set_status.take()
     }

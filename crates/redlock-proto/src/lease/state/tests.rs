@@ -105,6 +105,8 @@ fn an_abandoned_lease_sends_no_release_unless_it_was_lost_before() {
     let reason = EndReason::Abandoned;
     assert_eq!(hold.end(reason, at(10)), Some(reason));
     assert_eq!(hold.deadline(at(10)), None);
+    // A late grant must not bring back the release on its node.
+    hold.granted(2, RaiseOutcome::NoToken);
     assert_eq!(hold.releases(), []);
 
     let mut hold = held();
