@@ -371,6 +371,12 @@ fn read_scenario(
         clients: clients.max(instances),
         end,
     };
+    // A command without `--instances` may run beside any number of clients, so the tool's own
+    // clients give way to it.
+    let clients = match given.instances {
+        InstanceCount::OfScenario => clients.min(CLIENTS_MAX - instances),
+        InstanceCount::None | InstanceCount::Exactly(_) => clients,
+    };
     let work = fields
         .read_table("work", "work.")
         .map_or_else(Workload::default, read_workload);
