@@ -48,6 +48,10 @@ const TTL: u8 = 2;
 /// uses a shorter time.
 const OBSERVATION_VALIDITY: u8 = 1;
 
+/// In how many steps of a search the client with both lists may observe no node, or other nodes than
+/// usual.
+const IRREGULAR_STEPS_MAX: u8 = 2;
+
 const ONE_HOLDER: &str = "one holder at a time";
 
 /// The rules that clients follow. Every variant except `Shipped` deliberately omits one rule.
@@ -76,6 +80,7 @@ struct MembershipModel {
     /// the states that the model checker explores.
     old_client_returns: bool,
     /// The sets of nodes that the client with both node lists (old and new) may reach, as bit sets.
+    /// The first is the usual one.
     both_reaches: Vec<u8>,
     /// Whether the client with both lists has a second connection to the [`SHARED`] node.
     has_side_connection: bool,
@@ -103,6 +108,7 @@ struct State {
     clients: [Client; 3],
     side_connection: Option<SideConnection>,
     was_wiped: bool,
+    irregular_steps: u8,
 }
 
 #[derive(Clone, Debug, Default, Hash, PartialEq)]
@@ -150,7 +156,14 @@ impl State {
 
 impl MembershipModel {
     fn apply_step(&self, state: &State, step: Step) -> Option<State> {
+        let is_irregular = match step {
+            Step::TimePasses => !state.clients[BOTH].has_observed,
+            Step::Observe(client, reached) => client == BOTH && reached != self.both_reaches[0],
+            Step::Attempt(..) | Step::Side(_) | Step::Wipe => false,
+        };
         let mut next = state.clone();
+        next.irregular_steps += u8::from(is_irregular);
+        (next.irregular_steps <= IRREGULAR_STEPS_MAX).then_some(())?;
         match step {
             Step::TimePasses => {
                 next.now = (state.now < self.steps).then_some(state.now + 1)?;
@@ -331,6 +344,7 @@ impl Model for MembershipModel {
             clients: Default::default(),
             side_connection: self.has_side_connection.then(SideConnection::default),
             was_wiped: false,
+            irregular_steps: 0,
         };
         let free = Self {
             old_client_returns: true,

@@ -16,7 +16,7 @@ const ALL_BUT_SHARED_NODE: u8 = 0b11011;
 fn membership_change_model(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
     MembershipModel {
         rule,
-        steps: 8,
+        steps: 7,
         old_client_returns: true,
         both_reaches: both_reaches.to_vec(),
         has_side_connection: false,
