@@ -55,8 +55,9 @@ const INEXACT_INTEGER_MIN: u64 = 1 << 53;
 ///   then accepted until the current holder has made its next call. An evicted or deleted stamp has
 ///   the same effect.
 /// - On a Redis Cluster, the stamp keys and all keys of the commands must be in one slot: give them
-///   the same hash tag, as in `{cart:7}:fence` and `{cart:7}:items`. While that slot migrates, calls
-///   fail with `TRYAGAIN` or `ASK` and change nothing. A stamp key without a tag lacks this protection.
+///   the same hash tag, as in `{cart:7}:fence` and `{cart:7}:items`. While that slot migrates,
+///   calls fail with `TRYAGAIN` or `ASK` and change nothing. A stamp key without a tag lacks this
+///   protection.
 /// - A script cannot run `MULTI`, `WATCH`, `EVAL` or `SUBSCRIBE`, and no command blocks in it.
 /// - Replies have their RESP2 form. An integer reply from 2^53 on is an error, because Lua rounds
 ///   it; `GET` returns such a number exactly.

@@ -407,7 +407,9 @@ impl NodeGroup {
     }
 
     pub(crate) fn is_quarantined(&self, node: NodeId, now: Moment) -> bool {
-        let refusal = (self.tracker).read(|snapshot| snapshot.default_grant_refusal(node, now));
+        let refusal = self
+            .tracker
+            .read(|snapshot| snapshot.default_grant_refusal(node, now));
         self.node(node).link().is_ok() && matches!(refusal, Some(VoteRefusal::Quarantined { .. }))
     }
 

@@ -38,7 +38,8 @@ impl PendingAcquire {
             return Ok(acquired);
         };
         let reading = reading?;
-        let refusal = (self.tracker)
+        let refusal = self
+            .tracker
             .read(|snapshot| snapshot.refusal_after_reading(self.node, reading, self.latest_start));
         refusal
             .map(NodeFailure::from_refusal)

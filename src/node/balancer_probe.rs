@@ -1,5 +1,6 @@
 //! The IO of the load-balancer probe: opens further connections to a node's address, and shares the
-//! result with other clients. `eligibility/probe.rs` in `redlock-proto` has the purpose and the rules.
+//! result with other clients. `eligibility/probe.rs` in `redlock-proto` has the purpose and the
+//! rules.
 
 use std::time::Duration;
 
@@ -63,7 +64,9 @@ impl Dialer {
         if !must_probe {
             return ProbeResult::OneMaster;
         }
-        let id = (context.tracker).read(|snapshot| snapshot.record_id(context.node).to_owned());
+        let id = context
+            .tracker
+            .read(|snapshot| snapshot.record_id(context.node).to_owned());
         let probes = (0..PROBE_CONNECTIONS).map(|_| self.reaches_another_master(login, &id));
         // Take the results in order of completion, so that a connection to a hung master does not
         // hold up the others.

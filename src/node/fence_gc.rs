@@ -72,7 +72,8 @@ impl FenceGc {
     /// client on the same host agree even if that host's clock is wrong.
     fn is_confirmed(&self, config: &NodeContext, ours: u64) -> bool {
         let now = config.env.now();
-        (config.tracker)
+        config
+            .tracker
             .read(|snapshot| snapshot.quorum_confirms_clock(ours, now, self.max_clock_skew))
     }
 

@@ -531,7 +531,9 @@ impl TrackedLease {
             return false;
         };
         let nodes = &lease.coordinator.nodes;
-        let readings = (nodes.node_ids()).filter_map(|node| nodes.tracker.last_clock_reading(node));
+        let readings = nodes
+            .node_ids()
+            .filter_map(|node| nodes.tracker.last_clock_reading(node));
         let round_trips = readings.map(|reading| reading.round_trip());
         let round_trip = round_trips.max().unwrap_or_default();
         lasted < round_trip * 2 && self.deadline <= ambient.now_ignoring_pause() + lasted

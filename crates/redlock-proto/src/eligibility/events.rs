@@ -32,7 +32,8 @@ pub enum Event {
     ObservationFailed(Option<ProcessId>),
     /// The result of [`Action::Probe`].
     Probed(ProbeResult),
-    /// The time of [`Action::Wait`] has passed. During [`Action::Probe`], the connect timeout has passed.
+    /// The time of [`Action::Wait`] has passed. During [`Action::Probe`], the connect timeout has
+    /// passed.
     Timer,
     /// The connection is lost, or the attempt to make it has failed.
     Disconnected,

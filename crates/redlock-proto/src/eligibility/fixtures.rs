@@ -197,7 +197,9 @@ impl Client {
             server.record = Some(Arc::clone(&record));
             effects = self.machine.handle(id, Event::RecordWritten(record), now);
         }
-        let _ = (self.machine).handle(id, Event::Probed(ProbeResult::OneMaster), now);
+        let _ = self
+            .machine
+            .handle(id, Event::Probed(ProbeResult::OneMaster), now);
         self.links[node] = Some(server.process.clone());
         if let Action::Close(_) = self.machine.action(id) {
             self.disconnect(node, now);
@@ -214,7 +216,9 @@ impl Client {
     }
 
     pub(crate) fn disconnect(&mut self, node: usize, now: Moment) {
-        let _ = (self.machine).handle(main_connection(node), Event::Disconnected, now);
+        let _ = self
+            .machine
+            .handle(main_connection(node), Event::Disconnected, now);
         self.links[node] = None;
     }
 }

@@ -78,7 +78,9 @@ impl Snapshot {
                 || self.settings.new_nodes == NewNodeAssumption::HoldNoLocks,
             new_id: format!("{:016x}", client.random),
             is_copy: self.has_copy_of_record(node, report),
-            missing_versions: (report.record.as_ref())
+            missing_versions: report
+                .record
+                .as_ref()
                 .map(|record| self.missing_versions(node, record))
                 .unwrap_or_default(),
             is_read_only: self.settings.is_read_only || self.is_shut_down,
@@ -94,7 +96,8 @@ impl Snapshot {
                 .unwrap_or_default(),
             is_present_closed: self.is_closed_on_current_quorum(&membership),
             membership,
-            peers: (peers.clone())
+            peers: peers
+                .clone()
                 .map(|record| (record.id.clone(), record.version()))
                 .collect(),
             peer_records: peers.map(Arc::clone).collect(),

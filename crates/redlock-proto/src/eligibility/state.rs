@@ -365,7 +365,9 @@ impl EligibilityState {
     /// next connection may reach yet another server, which must be compared with it.
     fn admit(&mut self, node: NodeId, process: &ProcessId) -> Result<(), CloseReason> {
         let admitted = &self.snapshot.admitted;
-        let duplicate = (self.snapshot.nodes())
+        let duplicate = self
+            .snapshot
+            .nodes()
             .find(|other| *other != node && admitted[other.0].as_ref() == Some(process));
         let process = duplicate.is_none().then_some(process);
         if admitted[node.0].as_ref() != process {

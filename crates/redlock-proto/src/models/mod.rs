@@ -1,9 +1,8 @@
 //! Models that are searched exhaustively for a counterexample.
 //!
 //! The models run the shipped state machines: `EligibilityState` and `LeaseState` decide in a model
-//! as they do in the library. Only nodes, network and time are modelled.
-//! Each model also contains rules that are known to be wrong, and the same search must
-//! find a counterexample to each.
+//! as they do in the library. Only nodes, network and time are modelled. Each model also contains
+//! rules that are known to be wrong, and the same search must find a counterexample to each.
 //!
 //! `make model` searches the full bounds in a release build, and prints the numbers of states. In a
 //! debug build, the tests visit only the first states of each model, and search for some of the
@@ -117,7 +116,10 @@ where
 /// without rollbacks resets them after each step, so that equivalent states compare equal.
 fn reset_versions(record: &mut NodeRecord) {
     record.sequence = 0;
-    (record.peers.values_mut()).for_each(|peer| peer.version.sequence = 0);
+    record
+        .peers
+        .values_mut()
+        .for_each(|peer| peer.version.sequence = 0);
 }
 
 /// Asserts that each property named in `rules` has a counterexample, and prints the shortest.

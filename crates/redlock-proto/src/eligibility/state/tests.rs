@@ -314,7 +314,9 @@ fn an_address_with_several_masters_needs_three_clean_probes() {
 fn a_clock_jump_is_published_and_has_all_leases_and_nodes_checked() {
     let (mut client, [mut server, ..]) = running::<3>();
     let published = Arc::clone(client.machine.snapshot());
-    let steady = (client.machine).handle_clock_reading(NODE, server.read_clock(at(1)));
+    let steady = client
+        .machine
+        .handle_clock_reading(NODE, server.read_clock(at(1)));
     assert_eq!(steady, Effects::default());
     assert!(Arc::ptr_eq(&published, client.machine.snapshot()));
 
@@ -377,8 +379,8 @@ fn a_client_that_has_shut_down_announces_nothing() {
 }
 
 /// All nodes are flushed. The client announces `2 of b c x` to the first, and then sees `y` and
-/// `z`. The first node must learn that the client has left `2 of b c x`, not `2 of c x y`. Otherwise
-/// `2 of b c x` would look like the list of another client.
+/// `z`. The first node must learn that the client has left `2 of b c x`, not `2 of c x y`.
+/// Otherwise `2 of b c x` would look like the list of another client.
 #[test]
 fn a_node_learns_that_the_list_is_left_which_it_was_told() {
     let mut servers = [1, 2, 3].map(Server::declared_new);
@@ -516,13 +518,17 @@ fn an_attempt_waits_for_delayed_grants_only_if_it_needs_them() {
         min_validity: Duration::from_secs(10),
     };
     let latest_start = |client: &Client, connected| {
-        let start = (client.snapshot()).latest_lease_start(connected, terms, at(1));
+        let start = client
+            .snapshot()
+            .latest_lease_start(connected, terms, at(1));
         at(1).until(start).as_millis()
     };
     // 20 s, less 202 ms of drift and the minimum validity.
     assert_eq!(latest_start(&client, nodes([0, 1, 2])), 9798);
     server.clock_lead = Duration::from_secs(3);
-    let _ = (client.machine).handle_clock_reading(NODE, server.read_clock(at(1)));
+    let _ = client
+        .machine
+        .handle_clock_reading(NODE, server.read_clock(at(1)));
     assert_eq!(latest_start(&client, nodes([0, 1, 2])), 0);
     assert_eq!(latest_start(&client, nodes([0, 1])), 9798);
     assert!(!client.grant_counts(0, at(1)));

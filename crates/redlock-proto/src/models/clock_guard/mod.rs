@@ -1,9 +1,10 @@
 //! A model of the clock guard: clients and three nodes whose clocks run fast and jump, without
 //! restarts.
 //!
-//! The shipped `EligibilityState` and `LeaseState` make the decisions. Time passes in steps of [`STEP`]. In each step, a node's
-//! clock may or may not run ahead by the drift factor. Each clock jump of a scenario happens at
-//! most once, at any time, between any two observations or commands of any client.
+//! The shipped `EligibilityState` and `LeaseState` make the decisions. Time passes in steps of
+//! [`STEP`]. In each step, a node's clock may or may not run ahead by the drift factor. Each clock
+//! jump of a scenario happens at most once, at any time, between any two observations or commands
+//! of any client.
 //!
 //! Running clients observe all nodes whenever time has passed. The exception is the first client,
 //! which holds the lock and is partitioned. A client that starts later observes only the nodes from
@@ -284,7 +285,9 @@ impl ClockGuardModel {
         } else {
             now
         };
-        (client.lease).handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, counted_at);
+        client
+            .lease
+            .handle_acquire_reply(NodeId(node), vote, RaiseOutcome::NoToken, counted_at);
         client.votes[node] = Some(vote);
         match client.lease.vote_tally().decision() {
             // If a grant is delayed after a clock jump, the won lease becomes valid only later.
@@ -301,7 +304,8 @@ impl ClockGuardModel {
             Step::TimePasses => {
                 next.now = (state.now < self.steps).then_some(state.now + 1)?;
                 if self.clocks_run_fast {
-                    (next.servers.iter_mut())
+                    next.servers
+                        .iter_mut()
                         .for_each(|server| server.clock_lead += DRIFT_PER_STEP);
                 }
                 for client in 1..self.clients.len() {
@@ -338,7 +342,9 @@ impl ClockGuardModel {
         }
         for client in &mut next.clients {
             if let Some(eligibility) = &mut client.eligibility {
-                (eligibility.machine).edit_views(|view| reset_versions(view.record_mut()));
+                eligibility
+                    .machine
+                    .edit_views(|view| reset_versions(view.record_mut()));
             }
             client.update_clock_jumps();
         }

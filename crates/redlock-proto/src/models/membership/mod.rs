@@ -48,8 +48,8 @@ const TTL: u8 = 2;
 /// uses a shorter time.
 const OBSERVATION_VALIDITY: u8 = 1;
 
-/// In how many steps of a search the client with both lists may observe no node, or other nodes than
-/// usual.
+/// In how many steps of a search the client with both lists may observe no node, or other nodes
+/// than usual.
 const IRREGULAR_STEPS_MAX: u8 = 2;
 
 const ONE_HOLDER: &str = "one holder at a time";
@@ -199,7 +199,9 @@ impl MembershipModel {
             server.edit_record(reset_versions);
         }
         for client in next.clients.iter_mut().flat_map(|c| &mut c.eligibility) {
-            (client.machine).edit_views(|view| reset_versions(view.record_mut()));
+            client
+                .machine
+                .edit_views(|view| reset_versions(view.record_mut()));
         }
         Some(next)
     }
@@ -213,7 +215,9 @@ impl MembershipModel {
         let now = moment_at(state.now);
         let client = &mut state.clients[client_index];
         client.has_observed = true;
-        let client = (client.eligibility).get_or_insert_with(|| start_client(client_index, now));
+        let client = client
+            .eligibility
+            .get_or_insert_with(|| start_client(client_index, now));
         // The second pass announces the membership that the first has completed.
         for server in nodes_in(reached).chain(nodes_in(reached)) {
             if client_index == BOTH {

@@ -2,10 +2,10 @@
 //! data, or are promoted, rolled back or replaced.
 //!
 //! Each client runs the shipped `EligibilityState`, which writes the nodes' records and says whose
-//! votes count, and the shipped `LeaseState`, which decides attempts. Time passes in
-//! steps of [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each
-//! scenario has a set of faults. Each fault happens at most once, in any order and at any time,
-//! between any two observations or commands of any client.
+//! votes count, and the shipped `LeaseState`, which decides attempts. Time passes in steps of
+//! [`STEP`](observing::STEP), which are longer than the library's margins and pauses. Each scenario
+//! has a set of faults. Each fault happens at most once, in any order and at any time, between any
+//! two observations or commands of any client.
 //!
 //! The model assumes the following, because clients could not detect a violation:
 //!

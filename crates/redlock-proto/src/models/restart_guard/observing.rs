@@ -262,7 +262,9 @@ impl RestartGuardModel {
     /// Whether all clients get the votes of all nodes if no further fault happens.
     pub(super) fn votes_return(&self, state: &State) -> bool {
         let now = moment_at(state.now);
-        let mut servers = (state.server_of_node).map(|index| self.observable_server(state, index));
+        let mut servers = state
+            .server_of_node
+            .map(|index| self.observable_server(state, index));
         let clients = state.clients.iter().enumerate().map(|(number, client)| {
             let started = client.eligibility.clone();
             let new = || fixtures::Client::new(self.settings_of(number), now);
