@@ -27,9 +27,9 @@ fn reading(at: Moment, clock: u64) -> ClockReading {
 /// must not count before leases can see the jump, both in the snapshot and by its version.
 #[test]
 fn a_grant_heeds_a_jump_that_another_reading_has_shown() {
-    let builder = RedlockBuilder::default().nodes(["redis://a"]);
-    let settings = eligibility_settings(&builder.settings().unwrap());
-    explore(move || {
+    explore(|| {
+        let builder = RedlockBuilder::default().nodes(["redis://a"]);
+        let settings = eligibility_settings(&builder.settings().unwrap());
         let tracker = Arc::new(EligibilityTracker::new(
             vec!["a".into()],
             settings,
