@@ -401,7 +401,7 @@ impl RedlockBuilder {
         ] {
             self.origins.set(setting, SettingOrigin::Code);
         }
-        self.values.retry = retry.0;
+        self.values.retry = retry.policy;
         self.mark_set_in_code("retry.delay")
     }
 

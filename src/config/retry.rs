@@ -10,8 +10,10 @@ use crate::protocol::RetryPolicy;
 /// # Defaults
 ///
 /// [`Retry::fifo`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retry(pub(crate) RetryPolicy);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retry {
+    pub(crate) policy: RetryPolicy,
+}
 
 impl Retry {
     /// Waits in a queue: first come, first served, as far as possible.
@@ -34,7 +36,9 @@ impl Retry {
     /// 5 ms to 200 ms.
     #[must_use]
     pub const fn fifo() -> Self {
-        Self(RetryPolicy::fifo())
+        Self {
+            policy: RetryPolicy::fifo(),
+        }
     }
 
     /// Like [`fifo`](Self::fifo), but a waiter that is not notified sleeps for at least half of
@@ -44,10 +48,12 @@ impl Retry {
     #[doc(hidden)]
     #[must_use]
     pub const fn fifo_looking_again_after(look_again: Duration) -> Self {
-        Self(RetryPolicy {
-            poll_interval_min: look_again,
-            ..RetryPolicy::fifo()
-        })
+        Self {
+            policy: RetryPolicy {
+                poll_interval_min: look_again,
+                ..RetryPolicy::fifo()
+            },
+        }
     }
 
     /// Makes `attempts` attempts in total, at least one, with a constant `delay` between them.
@@ -57,7 +63,9 @@ impl Retry {
     /// when many clients contend.
     #[must_use]
     pub const fn fixed(attempts: u32, delay: Duration) -> Self {
-        Self(RetryPolicy::fixed(attempts, delay))
+        Self {
+            policy: RetryPolicy::fixed(attempts, delay),
+        }
     }
 
     /// Retries with exponential backoff and jitter until `max_wait` has passed.
@@ -71,6 +79,14 @@ impl Retry {
     /// never get a lock that is constantly contended.
     #[must_use]
     pub const fn exponential(first: Duration, longest: Duration) -> Self {
-        Self(RetryPolicy::exponential(first, longest))
+        Self {
+            policy: RetryPolicy::exponential(first, longest),
+        }
+    }
+}
+
+impl Default for Retry {
+    fn default() -> Self {
+        Self::fifo()
     }
 }

@@ -205,7 +205,7 @@ macro_rules! setters {
 
         /// Sets the strategy for waiting for the lock, overriding the client's default.
         pub fn retry(self, retry: crate::Retry) -> Self {
-            self.set(|locking| locking.retry = retry.0)
+            self.set(|locking| locking.retry = retry.policy)
         }
     };
 }
