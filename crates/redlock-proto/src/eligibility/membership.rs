@@ -401,10 +401,12 @@ impl NodeRecord {
         let Some(change) = self.memberships.get_mut(&observation.membership) else {
             return;
         };
+        // The record shows the absence of other clients only for the time in which the node has
+        // known the change, and has been running: no client could announce while it was down.
+        let is_absence_proven = saturating_micros(horizon) < now - change.first_announced
+            && observation.uptime.is_none_or(|uptime| horizon < uptime);
         match change.progress {
-            ChangeProgress::Begun
-                if is_alone && saturating_micros(horizon) < now - change.first_announced =>
-            {
+            ChangeProgress::Begun if is_alone && is_absence_proven => {
                 change.progress = ChangeProgress::Closed;
                 // Our change may reverse earlier changes. Remove those only once, when ours becomes
                 // closed. Otherwise a client that still announces our change could later remove a

@@ -144,6 +144,8 @@ pub(crate) struct Observation<'a> {
     /// How long the server process had been running before any client used it as a node. `None` if
     /// a client may already have used it.
     pub(crate) unused_for: Option<Duration>,
+    /// How long the server process has been running; `None` if that is unknown.
+    pub(crate) uptime: Option<Duration>,
     pub(crate) evicted_keys: u64,
     /// Whether an operator has declared the node new before any client observed it.
     pub(crate) is_declared_new: bool,

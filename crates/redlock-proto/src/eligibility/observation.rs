@@ -73,6 +73,7 @@ impl Snapshot {
             was_replica: identity.was_replica,
             durability: storage.durability,
             unused_for: report.unused_for(),
+            uptime: Some(identity.uptime),
             evicted_keys: storage.evicted_keys,
             is_declared_new: report.is_declared_new
                 || self.settings.new_nodes == NewNodeAssumption::HoldNoLocks,
