@@ -556,6 +556,9 @@ impl Membership {
     /// Example: after `2 of a b > 2 of a b c`, the node `c` restarts without its data and gets the
     /// id `x`. `2 of a b x` intersects the former set, but is the next set with a new id. The rules
     /// for replaced nodes keep it apart from `2 of a b c`, as they would without any change.
+    ///
+    /// The same holds if clients have raised their quorum since, because each of their quorums then
+    /// contains a quorum of the original size.
     fn may_use(&self, list: &VoterSet, change: &Self) -> bool {
         let ours = &self.present;
         let mut others = change.voter_sets().filter(|other| *other != list);
@@ -563,7 +566,9 @@ impl Membership {
         let uses_other = change.is_complete()
             && others.any(|other| {
                 let mut differing = ours.members.iter().filter(|id| !other.contains(id));
-                ours.mostly_matches(other) && differing.all(|id| !change.contains(id))
+                ours.quorum_size >= other.quorum_size
+                    && ours.has_mostly_same_nodes(other)
+                    && differing.all(|id| !change.contains(id))
             });
         self.intersects_set(list) && !uses_other
     }
@@ -714,7 +719,12 @@ impl VoterSet {
     /// Whether the two voter sets may be the same, except for a minority of nodes that are unseen
     /// or have new ids.
     fn mostly_matches(&self, other: &Self) -> bool {
-        self.has_same_size_and_quorum(other)
+        self.quorum_size == other.quorum_size && self.has_mostly_same_nodes(other)
+    }
+
+    /// Whether both voter sets have the same number of nodes, and share most of them.
+    fn has_mostly_same_nodes(&self, other: &Self) -> bool {
+        self.node_count() == other.node_count()
             && self.shared_node_count(other) > self.node_count() / 2
     }
 
