@@ -771,6 +771,7 @@ impl fmt::Display for VoterSet {
 ///
 /// `met` has all node ids that the client knows, and `reachable` omits the unreachable nodes.
 /// `remembered` yields the memberships in the nodes' records, and whether each is in use.
+/// `last_seen` returns when any client last saw the node with an id.
 ///
 /// An unreachable node may by now have a new id that other clients know. The client therefore
 /// adopts a complete recorded membership that matches its reachable nodes. Otherwise the other
@@ -779,21 +780,31 @@ impl fmt::Display for VoterSet {
 ///
 /// Example: our nodes are `a`, `b` and `c`, and `a` is unreachable. Other clients use `2 of b c d`,
 /// so `a` now has the id `d`.
+///
+/// If several memberships match, the one whose nodes were seen last wins. That a membership is in
+/// use proves little, because the clients that have adopted it keep it in use.
 pub(crate) fn membership_to_adopt<'a>(
     met: &Membership,
     reachable: &Membership,
     remembered: impl Iterator<Item = (&'a Membership, bool)>,
+    last_seen: impl Fn(&str) -> Option<u64>,
 ) -> Option<Membership> {
-    let better = remembered.filter(|(list, is_in_use)| {
-        *list != met
-            && list.is_complete()
+    let matching = remembered.filter(|(list, is_in_use)| {
+        list.is_complete()
             && reachable.is_incomplete_form_of(list)
             && (*is_in_use || !met.is_complete())
     });
-    better
-        .max_by_key(|(_, is_in_use)| *is_in_use)
-        .map(|(list, _)| list.clone())
+    let (best, _) = matching.max_by_key(|(list, is_in_use)| {
+        // In sorted times, the nodes that two memberships share do not affect the comparison.
+        let ids = list.voter_sets().flat_map(|set| set.members.iter());
+        let mut times: Vec<_> = ids.map(|id| last_seen(id)).collect();
+        times.sort_unstable();
+        (*is_in_use, times)
+    })?;
+    Some(best.clone())
 }
 
+#[cfg(test)]
+mod client_tests;
 #[cfg(test)]
 mod tests;

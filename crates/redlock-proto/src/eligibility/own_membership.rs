@@ -44,7 +44,23 @@ impl Snapshot {
                 })
         });
         let reachable = self.membership_of(seen.intersection(recent));
-        Some(membership_to_adopt(&ours, &reachable, recorded).unwrap_or(ours))
+        let adopted = membership_to_adopt(&ours, &reachable, recorded, |id| self.last_seen(id));
+        Some(adopted.unwrap_or(ours))
+    }
+
+    /// Returns when any client last saw the node with this id, according to the records and clocks
+    /// of the connected nodes.
+    ///
+    /// A client records a clock offset only to a peer that it is connected to. Clients without the
+    /// clock guard record none, so the peer's first announcement counts too.
+    fn last_seen(&self, id: &str) -> Option<u64> {
+        let times = self.connected_views().flat_map(|(_, view)| {
+            let announced = view.record.peers.get(id).map(|peer| peer.first_announced);
+            let measured = view.record.clock_offsets.get(id).map(|offset| offset.at);
+            // An offset lies in the future if the node's clock has been set back.
+            [announced, measured.filter(|at| *at <= view.reading.clock)]
+        });
+        times.flatten().max()
     }
 
     /// Builds our membership from the ids of the `seen` nodes. All other nodes count as unseen.

@@ -564,6 +564,7 @@ fn a_change_of_lists_leads_to_a_part() {
 }
 
 /// The client cannot reach `a`. Each recorded membership is listed with whether it is in use.
+/// Clients have seen `d` later than `a`, and `e` earlier.
 #[test]
 fn only_a_complete_membership_that_matches_the_reachable_nodes_is_adopted() {
     const REACHABLE: &str = "2 of b c ~";
@@ -571,7 +572,8 @@ fn only_a_complete_membership_that_matches_the_reachable_nodes_is_adopted() {
     for (ours, recorded, adopted) in [
         (OLD, vec![(RENAMED, true)], Some(RENAMED)),
         (OLD, vec![(RENAMED, false)], None),
-        (OLD, vec![(OLD, true)], None),
+        (OLD, vec![(OLD, true), (RENAMED, true)], Some(RENAMED)),
+        (OLD, vec![(OLD, true), ("2 of b c e", true)], Some(OLD)),
         (OLD, vec![(REACHABLE, true)], None),
         (OLD, vec![("2 of b x y", true)], None),
         (REACHABLE, vec![(RENAMED, false)], Some(RENAMED)),
@@ -579,7 +581,9 @@ fn only_a_complete_membership_that_matches_the_reachable_nodes_is_adopted() {
     ] {
         let lists: Vec<Membership> = recorded.iter().map(|(list, _)| (*list).into()).collect();
         let in_use = recorded.iter().map(|(_, is_in_use)| *is_in_use);
-        let found = membership_to_adopt(&ours.into(), &REACHABLE.into(), lists.iter().zip(in_use));
+        let last_seen = |id: &str| "eabcd".find(id).map(|time| time as u64);
+        let remembered = lists.iter().zip(in_use);
+        let found = membership_to_adopt(&ours.into(), &REACHABLE.into(), remembered, last_seen);
         assert_eq!(found, adopted.map(Membership::from), "{ours}: {recorded:?}");
     }
 }
