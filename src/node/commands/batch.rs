@@ -236,18 +236,18 @@ impl Batcher {
 
     /// Appends the `SET NX` of an acquire, in the connection's dialect.
     fn append_set(&mut self, slot: usize, set: &EncodedAcquire) {
-        let kind = match self.dialect {
+        match self.dialect {
             Dialect::Redis => {
                 self.bytes.extend_from_slice(set.encoded_set());
-                CommandKind::Plain
+                self.expect_reply(CommandKind::Plain, ReplyShape::OkayOrNil, [(slot, 1)]);
             }
             Dialect::Portable => {
                 let by = self.uncached.args_for_next_call(&ACQUIRE);
                 set.write_set_as_script(&mut self.bytes, by);
-                CommandKind::Script(&ACQUIRE)
+                let shape = ACQUIRE.reply_shape(1, 1);
+                self.expect_reply(CommandKind::Script(&ACQUIRE), shape, [(slot, 1)]);
             }
-        };
-        self.expect_reply(kind, ReplyShape::OkayOrNil, [(slot, 1)]);
+        }
     }
 
     /// Appends the commands that store the fencing tokens of the acquires in `sets`. Then appends a

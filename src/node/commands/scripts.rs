@@ -133,7 +133,7 @@ macro_rules! scripts {
 // Defining them takes a server longer than the release itself. In this order, a release without
 // waiters returns early and skips that cost.
 scripts! {
-    ACQUIRE = "acquire" => |_, _| ReplyShape::OkayOrNil;
+    ACQUIRE = "acquire" => |_, _| ReplyShape::Number(0, 1);
     ACQUIRE_MANY = "acquire_many" => |callers, _| ReplyShape::OneOrEach(callers);
     ACQUIRE_SHARED = "acquire_shared" => |callers, _| ReplyShape::OneOrEach(callers);
     ACQUIRE_SLOT = "acquire_slot" => |callers, _| ReplyShape::OneOrEach(callers);

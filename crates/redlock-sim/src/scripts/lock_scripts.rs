@@ -49,9 +49,10 @@ fn acquire(redis: &mut Redis<'_>) -> Reply {
         return Reply::Nil;
     };
     if exists(redis, key) {
-        return Reply::Nil;
+        return Reply::Int(0);
     }
-    redis.call(&[b"SET", key, token, b"PX", ttl])
+    redis.call(&[b"SET", key, token, b"PX", ttl]);
+    Reply::Int(1)
 }
 
 fn acquire_many(redis: &mut Redis<'_>) -> Reply {

@@ -3,8 +3,8 @@
 --
 -- KEYS[1]  the lock
 -- ARGV     the arguments of SET after the key: the token, NX, PX, and the time to live
--- Returns  OK, or nil if the key exists
+-- Returns  1, or 0 if the key exists. Not the reply to SET, whose type Kvrocks would change.
 if redis.call('EXISTS', KEYS[1]) ~= 0 then
-  return nil
+  return 0
 end
-return redis.call('SET', KEYS[1], unpack(ARGV))
+return redis.call('SET', KEYS[1], unpack(ARGV)) and 1 or 0
