@@ -46,13 +46,9 @@ pub(super) struct DetachedStream<B: Batching> {
 }
 
 impl<B: Batching> DetachedStream<B> {
-    fn new(
-        stream: MonitoredStream,
-        calls: &mut PendingCalls<B::Call>,
-        settings: B::Settings,
-    ) -> Self {
+    fn new(stream: MonitoredStream, calls: &mut PendingCalls<B::Call>) -> Self {
         let mut unwritten = Vec::new();
-        let mut encoder = B::CleanupEncoder::from(settings);
+        let mut encoder = B::CleanupEncoder::default();
         for slot in calls.occupied_slots() {
             let call = calls.get(slot);
             let commands = B::commands(call);
@@ -75,9 +71,7 @@ impl<B: Batching> Shared<B> {
     pub(super) fn close(self: &Arc<Self>, cause: RedisError, stream: Option<MonitoredStream>) {
         let mut state = self.state.lock();
         state.ended.get_or_insert(cause);
-        let settings = state.settings;
-        state.detached =
-            stream.map(|stream| DetachedStream::new(stream, &mut state.calls, settings));
+        state.detached = stream.map(|stream| DetachedStream::new(stream, &mut state.calls));
         let slots = state.calls.occupied_slots().into_iter();
         let ready: Vec<_> = slots.map(|slot| state.finish(slot)).collect();
         drop(state);
