@@ -32,9 +32,6 @@ pub enum Refusal {
     /// or the containers of `make docker-up`.
     #[error("these containers are managed externally, so their data must not be changed")]
     NotOurData,
-    /// The server is Kvrocks, which keeps its data on disk and has no `maxmemory`.
-    #[error("Kvrocks has no `maxmemory`; use Redis or Valkey")]
-    NoMemoryLimit,
 }
 
 /// Why a nemesis was not applied or healed.

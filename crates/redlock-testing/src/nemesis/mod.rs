@@ -43,7 +43,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 /// | [`Link`](Self::Link) | by `Linked` | by `Linked` | by `Linked` | an open link |
 /// | [`ClockStep`](Self::ClockStep) | [adjustable clocks](super::LocalClusterBuilder::adjustable_clocks) | | | |
 /// | [`ClockRate`](Self::ClockRate) | adjustable clocks | | | the right rate; the time gained remains |
-/// | [`MemoryFull`](Self::MemoryFull) | `CONFIG SET maxmemory`; not on Kvrocks | the same | | the previous limit |
+/// | [`MemoryFull`](Self::MemoryFull) | `CONFIG SET maxmemory` | the same | | the previous limit |
 /// | [`FlushAll`](Self::FlushAll) | yes | yes | | |
 /// | [`ScriptFlush`](Self::ScriptFlush) | yes | yes | | |
 ///
