@@ -23,6 +23,9 @@ const BATCH: Duration = Duration::from_millis(100);
 const ONE_TASK_BATCHES: usize = 4;
 /// The minimum duration of a batch over a slow link, in round trips.
 const ROUND_TRIPS_MIN: u32 = 12;
+/// The minimum duration of a batch for each of its tasks, so that every task completes several
+/// cycles. With only one or two, a batch would measure how fast the tasks start.
+const BATCH_PER_TASK: Duration = Duration::from_micros(250);
 /// The pause between batches, in which late replies to the previous batch arrive.
 const BATCH_PAUSE: Duration = Duration::from_millis(3);
 /// A batch counts as slow if it takes more than this multiple of its planned duration. For example,
@@ -429,7 +432,9 @@ impl Condition {
 
     /// Returns the duration of one batch under this condition, before any split.
     fn batch_duration(&self) -> Duration {
-        BATCH.max(self.round_trip * ROUND_TRIPS_MIN)
+        let for_links = self.round_trip * ROUND_TRIPS_MIN;
+        let for_tasks = BATCH_PER_TASK.mul_f64(self.tasks as f64);
+        BATCH.max(for_links).max(for_tasks)
     }
 }
 
