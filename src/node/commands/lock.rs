@@ -330,7 +330,10 @@ pub(crate) fn delete_key(
         &RELEASE_MANY
     };
     let keys = claim.keys();
-    let lengths = keys.iter().map(|key| key.key().len() + owner.len() + 32);
+    // Each key counts twice, because the name of its queue contains it.
+    let lengths = keys
+        .iter()
+        .map(|key| 2 * key.key().len() + owner.len() + 48);
     let mut part = ScriptCall::new(script, 32 + lengths.sum::<usize>())
         .resource_keys(keys)
         .common_arg(saturating_millis(grace))

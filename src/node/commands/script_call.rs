@@ -53,12 +53,19 @@ impl ScriptCall {
         }
     }
 
-    pub(crate) fn key(self, key: impl Argument) -> Self {
-        self.push(Section::Keys, key)
+    pub(crate) fn key(mut self, key: impl Argument) -> Self {
+        self.push(Section::Keys, key);
+        self
     }
 
-    pub(crate) fn resource_keys<'a>(self, keys: impl IntoIterator<Item = &'a Resource>) -> Self {
-        keys.into_iter().fold(self, |part, key| part.key(key.key()))
+    pub(crate) fn resource_keys<'a>(
+        mut self,
+        keys: impl IntoIterator<Item = &'a Resource>,
+    ) -> Self {
+        for key in keys {
+            self.push(Section::Keys, key.key());
+        }
+        self
     }
 
     /// Sets the further keys that the script may access.
@@ -68,23 +75,24 @@ impl ScriptCall {
     }
 
     /// Adds an argument that all calls in a batch share. Must be called after adding the keys.
-    pub(crate) fn common_arg(self, arg: impl Argument) -> Self {
-        self.push(Section::Common, arg)
+    pub(crate) fn common_arg(mut self, arg: impl Argument) -> Self {
+        self.push(Section::Common, arg);
+        self
     }
 
     /// Adds an argument specific to this call. Must be called after adding the keys and common
     /// arguments.
-    pub(crate) fn arg(self, arg: impl Argument) -> Self {
-        self.push(Section::Own, arg)
+    pub(crate) fn arg(mut self, arg: impl Argument) -> Self {
+        self.push(Section::Own, arg);
+        self
     }
 
-    fn push(mut self, section: Section, arg: impl Argument) -> Self {
+    fn push(&mut self, section: Section, arg: impl Argument) {
         arg.encode(&mut self.encoded);
         self.sections[section as usize].0 += 1;
         self.sections[section as usize..]
             .iter_mut()
             .for_each(|(_, end)| *end = self.encoded.len());
-        self
     }
 
     /// Sets a faster script to use if this call is alone in its batch. Call this when exactly one
