@@ -35,12 +35,12 @@ impl Release {
     ///
     /// If the `SET` that acquired the key got no reply on an older connection, the node may have
     /// been stopped before reading it. The node may execute that stray `SET` now that it is back,
-    /// so the key may live for a full TTL from now.
-    pub(crate) fn prepare_to_send(&mut self, epoch: Epoch, now: Moment) {
+    /// so the key may live for a full TTL from now. Only that rare case reads the clock.
+    pub(crate) fn prepare_to_send(&mut self, epoch: Epoch, now: impl FnOnce() -> Moment) {
         match self.set_status {
             SetStatus::Unanswered(asked) if asked != epoch => {
                 self.set_status = SetStatus::Stray;
-                self.expires = now + self.ttl.as_duration();
+                self.expires = now() + self.ttl.as_duration();
             }
             SetStatus::Answered | SetStatus::Unanswered(_) | SetStatus::Stray => {}
         }
@@ -123,7 +123,7 @@ impl OutstandingReleases {
         level: usize,
         epoch: Epoch,
     ) -> SentRelease {
-        release.prepare_to_send(epoch, self.config.env.now());
+        release.prepare_to_send(epoch, || self.config.env.now());
         self.in_flight.fetch_add(1, Ordering::SeqCst);
         SentRelease {
             release,

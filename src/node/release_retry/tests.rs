@@ -24,7 +24,7 @@ fn at(seconds: u64) -> Moment {
 #[test]
 fn a_release_that_was_refused_ends_with_the_key() {
     let mut release = release(SetStatus::Unanswered(OLD), at(10));
-    release.prepare_to_send(OLD, at(1));
+    release.prepare_to_send(OLD, || at(1));
     assert!(release.is_settled_by_reply(), "on this connection");
     release.handle_refusal(at(2));
     assert!(release.is_needed(at(11)) && !release.is_needed(at(12)));
@@ -58,7 +58,7 @@ fn an_answered_set_needs_no_release_after_its_ttl() {
 fn an_unanswered_set_is_remembered_until_a_ttl_after_the_reconnect() {
     let mut backlog = Backlog::of(SetStatus::Unanswered(OLD), at(10));
     let mut sent = backlog.take_due(at(1000)).remove(0);
-    sent.release.prepare_to_send(OLD.next(), at(1000));
+    sent.release.prepare_to_send(OLD.next(), || at(1000));
     assert!(!sent.release.is_settled_by_reply());
     assert_eq!(sent.release.expires, at(1010));
     backlog.push_again(sent, at(1000));
