@@ -10,7 +10,8 @@ use super::lock_multiplexer::Multiplexer;
 use crate::error::NodeFailure;
 use crate::types::internal_key;
 
-/// The scratch keys of the test. Their hash slots differ, as do those of a lock and its queue.
+/// The scratch keys of the test. Like a lock and its queue, they have different hash slots, except
+/// on a Redis Cluster, where the transport gives all our keys the same hash tag.
 const SCRATCH_KEYS: [&str; 2] = ["test:string", "test:set"];
 
 const ACTIVE_ACTIVE: &str = "an Active-Active database grants the same lock in each region; use a \
