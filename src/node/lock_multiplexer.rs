@@ -57,7 +57,7 @@ impl Multiplexer {
     /// Dropping the future has the same effect as dropping a [`PendingReply`].
     pub(super) async fn request(&self, request: &Request) -> RedisResult<Value> {
         let call = self.enqueue(CallState::new(request.into(), None));
-        call.await?.replies.take_first()?.extract_error()
+        call.await?.take_first()?.extract_error()
     }
 
     /// Sends the commands of a pipeline, and awaits the replies to all of them.
@@ -67,7 +67,7 @@ impl Multiplexer {
     /// Dropping the future has the same effect as dropping a [`PendingReply`].
     pub(super) async fn request_all(&self, pipeline: Pipeline) -> RedisResult<Vec<Value>> {
         let call = self.enqueue(CallState::new(pipeline.into(), None));
-        Ok(call.await?.replies.into_values())
+        Ok(call.await?.into_values())
     }
 
     /// Sets the compare-and-delete command for releases. It is used until the server refuses it.
@@ -126,8 +126,9 @@ impl<R> Future for PendingReply<R> {
     type Output = Result<R, NodeFailure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let call = ready!(self.call.poll_unpin(cx)).map_err(classify_errors::from_command_error)?;
-        let reply = (self.read)(call.replies);
+        let replies =
+            ready!(self.call.poll_unpin(cx)).map_err(classify_errors::from_command_error)?;
+        let reply = (self.read)(replies);
         if let Err(NodeFailure::ReadOnly { .. } | NodeFailure::Cluster { .. }) = reply {
             // The server has stopped being the master since we observed it.
             self.call.status().signal_node_changed();
@@ -139,7 +140,7 @@ impl<R> Future for PendingReply<R> {
 /// The commands of one call, and their replies.
 pub(crate) struct CallState {
     packed: EncodedCall,
-    pub(super) replies: Replies,
+    replies: Replies,
     /// The number of replies that are still outstanding.
     outstanding_replies: usize,
     /// How often the call has been retried.
@@ -222,6 +223,7 @@ impl LockBatching {
 impl Batching for LockBatching {
     type Call = CallState;
     type Commands = EncodedCall;
+    type Replies = Replies;
     type Report = FinishedRelease;
     type Settings = CommandSettings;
     type CleanupEncoder = ReleaseEncoder;
@@ -232,6 +234,10 @@ impl Batching for LockBatching {
 
     fn awaits_reply(call: &CallState) -> bool {
         call.outstanding_replies > 0
+    }
+
+    fn take_replies(call: &mut CallState) -> Replies {
+        std::mem::take(&mut call.replies)
     }
 
     fn size(commands: &EncodedCall) -> usize {

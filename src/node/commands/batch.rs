@@ -407,11 +407,13 @@ impl Batcher {
             }
             CommandKind::Script(script) => self.split_script_reply(reply, script, shape, calls),
             CommandKind::Fences(tokens) => {
-                BatchReply::Raised(self.parse_raise(&reply, tokens, calls))
+                BatchReply::Raised(self.parse_raise(&reply, tokens, calls).map_err(Box::new))
             }
-            CommandKind::Floor(lowest) => BatchReply::Raised(compare_with_floor(lowest, &reply)),
+            CommandKind::Floor(lowest) => {
+                BatchReply::Raised(compare_with_floor(lowest, &reply).map_err(Box::new))
+            }
             CommandKind::Clock(sent) => {
-                BatchReply::Clock(parse_clock_reading(&reply, sent, received))
+                BatchReply::Clock(parse_clock_reading(&reply, sent, received).map_err(Box::new))
             }
         };
         (answers, self.calls.drain(..calls))
@@ -468,8 +470,8 @@ pub(crate) enum BatchReply {
     /// The command did not run for any of the calls.
     NotRun,
     /// The outcome of raising the fencing tokens, or of comparing them with the floor.
-    Raised(Result<RaiseOutcome, NodeFailure>),
-    Clock(Result<ClockReading, NodeFailure>),
+    Raised(Result<RaiseOutcome, Box<NodeFailure>>),
+    Clock(Result<ClockReading, Box<NodeFailure>>),
 }
 
 impl BatchReply {

@@ -139,15 +139,16 @@ impl EncodedCall {
     }
 }
 
-/// The replies to the commands of one call.
+/// The replies to the commands of one call. The failures are boxed because they are rare and large,
+/// and the replies are moved several times on their way to the caller.
 #[derive(Default)]
 pub(crate) struct Replies {
     first: Option<Value>,
     /// The replies after the first, for a pipeline.
     others: Vec<Value>,
     /// Whether all fencing tokens were raised. An unknown outcome counts as stale.
-    pub(crate) raised: Option<Result<RaiseOutcome, NodeFailure>>,
-    pub(crate) clock: Option<Result<ClockReading, NodeFailure>>,
+    pub(crate) raised: Option<Result<RaiseOutcome, Box<NodeFailure>>>,
+    pub(crate) clock: Option<Result<ClockReading, Box<NodeFailure>>>,
     /// Whether the call needs a retry: the node did not have the script cached, or refused the
     /// batch because of another call.
     pub(crate) needs_retry: bool,

@@ -129,9 +129,8 @@ pub(crate) fn raise_fence(claim: &Claim, fence: FencingToken) -> Command<KeyRepl
     };
     set.add_fence(claim, fence);
     Command::new(EncodedCall::Set(Arc::new(set)), |replies| {
-        Ok(KeyReply::from_bool(
-            replies.raised.transpose()? == Some(RaiseOutcome::Raised),
-        ))
+        let raised = replies.raised.transpose().map_err(|failure| *failure)?;
+        Ok(KeyReply::from_bool(raised == Some(RaiseOutcome::Raised)))
     })
 }
 
@@ -204,11 +203,12 @@ fn parse_acquire(mut replies: Replies) -> Result<AcquireReply, NodeFailure> {
         }
         other => return Err(classify_errors::unexpected_reply("EVAL", &other)),
     };
-    let fence = replies.raised.unwrap_or(Ok(RaiseOutcome::NoToken))?;
+    let raised = replies.raised.transpose().map_err(|failure| *failure)?;
+    let fence = raised.unwrap_or(RaiseOutcome::NoToken);
     let acquired = denial.map_or(AcquireOutcome::Granted(fence), AcquireOutcome::Denied);
     Ok(AcquireReply {
         acquired,
-        clock: replies.clock,
+        clock: replies.clock.map(|clock| clock.map_err(|failure| *failure)),
     })
 }
 

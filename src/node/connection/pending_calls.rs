@@ -53,16 +53,22 @@ impl<T> PendingCalls<T> {
         self.queue.push_back(slot);
     }
 
-    /// Removes and returns a call if it is finished; otherwise stores the caller's waker.
-    pub(crate) fn poll(&mut self, slot: usize, cx: &Context<'_>) -> Poll<T> {
+    /// Is ready if a call is finished; otherwise stores the caller's waker. The caller then takes
+    /// the result, and [removes](Self::remove) the call.
+    pub(crate) fn poll(&mut self, slot: usize, cx: &Context<'_>) -> Poll<()> {
         match &mut self.slots[slot].caller {
-            CallerState::Finished => return Poll::Ready(self.slots.remove(slot).call),
+            CallerState::Finished => return Poll::Ready(()),
             CallerState::Waiting(waker) => waker.clone_from(cx.waker()),
             caller @ (CallerState::NotPolled | CallerState::Dropped) => {
                 *caller = CallerState::Waiting(cx.waker().clone());
             }
         }
         Poll::Pending
+    }
+
+    /// Frees the slot of a finished call.
+    pub(crate) fn remove(&mut self, slot: usize) {
+        self.slots.remove(slot);
     }
 
     /// Records that the caller has dropped the call. Returns whether the call was ever written.

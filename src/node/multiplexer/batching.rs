@@ -18,6 +18,8 @@ pub(crate) trait Batching: Sized + Send + Unpin + 'static {
     type Call: Send;
     /// The commands of one call. They are cloned for each write, which must be cheap.
     type Commands: Clone + Send + Unpin;
+    /// What the caller gets from a finished call.
+    type Replies;
     /// What a finished call has to report, whether or not its caller still waits.
     type Report: Send + Unpin;
     /// The settings that callers can change while the driver runs.
@@ -31,6 +33,9 @@ pub(crate) trait Batching: Sized + Send + Unpin + 'static {
 
     /// Whether a reply to the call is still missing.
     fn awaits_reply(call: &Self::Call) -> bool;
+
+    /// Takes the replies out of a finished call.
+    fn take_replies(call: &mut Self::Call) -> Self::Replies;
 
     /// The approximate size of the commands, in bytes.
     fn size(commands: &Self::Commands) -> usize;

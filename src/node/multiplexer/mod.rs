@@ -9,7 +9,7 @@
 //!    them in one write.
 //! 3. The driver reads, and has the [`Batching`] decode the replies and deliver them. A call that
 //!    has all its replies is finished, or queued again.
-//! 4. [`QueuedCall`] returns the finished call to the caller.
+//! 4. [`QueuedCall`] returns the replies to the caller.
 //!
 //! The multiplexed connection of redis-rs costs a channel per reply and two task wake-ups per
 //! command.
@@ -158,11 +158,11 @@ impl<B: Batching> Multiplexer<B> {
     }
 }
 
-/// A future that returns a call with all its replies. Fails if the connection closes first.
+/// A future that returns all replies to a call. Fails if the connection closes first.
 /// Dropping the future [withdraws](Self::withdraw) the call.
 pub(super) struct QueuedCall<B: Batching> {
     shared: Arc<Shared<B>>,
-    /// `None` once the call was returned or withdrawn.
+    /// `None` once the replies were returned, or the call was withdrawn.
     slot: Option<usize>,
 }
 
@@ -181,7 +181,7 @@ impl<B: Batching> QueuedCall<B> {
 }
 
 impl<B: Batching> Future for QueuedCall<B> {
-    type Output = RedisResult<B::Call>;
+    type Output = RedisResult<B::Replies>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { shared, slot } = &mut *self;
@@ -189,12 +189,16 @@ impl<B: Batching> Future for QueuedCall<B> {
             return Poll::Pending;
         };
         let mut state = shared.state.lock();
-        let call = ready!(state.calls.poll(at, cx));
+        ready!(state.calls.poll(at, cx));
         *slot = None;
-        let ended = state.ended.as_ref();
-        let cause = ended.filter(|_| B::awaits_reply(&call)).cloned();
-        drop(state);
-        Poll::Ready(cause.map_or(Ok(call), Err))
+        let State { calls, ended, .. } = &mut *state;
+        let call = calls.get(at);
+        let replies = match ended {
+            Some(cause) if B::awaits_reply(call) => Err(cause.clone()),
+            Some(_) | None => Ok(B::take_replies(call)),
+        };
+        calls.remove(at);
+        Poll::Ready(replies)
     }
 }
 

@@ -129,7 +129,7 @@ async fn commands_that_have_not_left_are_withdrawn() {
     assert!(sent.ends_with("kept\r\n") && !sent.contains("withdrawn"));
     assert_eq!(reply.unwrap(), Value::Int(2));
     let first = under_way.await;
-    assert_eq!(first.unwrap().replies.take_first().unwrap(), Value::Int(1));
+    assert_eq!(first.unwrap().take_first().unwrap(), Value::Int(1));
 }
 
 #[tokio::test]
