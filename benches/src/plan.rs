@@ -18,9 +18,11 @@ use crate::testbed::{Runtimes, Testbed};
 
 /// The duration of one batch. Batches are short so that neighbouring batches see the same noise.
 const BATCH: Duration = Duration::from_millis(100);
-/// The number of shorter batches into which a single task's batch is split. Its ratios have the
-/// tightest targets, so their medians need more pairs.
-const ONE_TASK_BATCHES: usize = 4;
+/// The duration of a single task's batch on loopback, which is still enough for many cycles.
+const ONE_TASK_BATCH: Duration = Duration::from_millis(25);
+/// The number of batches per round under the conditions that have the tightest targets. Their
+/// medians need more pairs.
+const REPEATS: usize = 4;
 /// The minimum duration of a batch over a slow link, in round trips.
 const ROUND_TRIPS_MIN: u32 = 12;
 /// The minimum duration of a batch for each of its tasks, so that every task completes several
@@ -288,10 +290,18 @@ impl Section {
     /// Returns the planned duration of one round.
     pub(crate) fn round_duration(&self) -> Duration {
         let of_condition = |condition: &Condition| {
-            let sides = self.sides_of(condition).len();
-            condition.batch_duration().mul_f64(sides as f64)
+            let batches = self.sides_of(condition).len() * self.batches_per_round(condition);
+            condition.batch_duration().mul_f64(batches as f64)
         };
         self.conditions.iter().map(of_condition).sum()
+    }
+
+    fn batches_per_round(&self, condition: &Condition) -> usize {
+        let has_tight_target = match self.name {
+            "tasks" | "replay" => condition.tasks == 1 || condition.tasks == DEFAULT.tasks,
+            _ => condition.is_one_local_task(),
+        };
+        if has_tight_target { REPEATS } else { 1 }
     }
 
     fn sides_of(&self, condition: &Condition) -> Vec<Side> {
@@ -379,10 +389,9 @@ impl Plan<'_> {
         condition: Condition,
         random: &mut Random,
     ) -> Result<(), Error> {
-        let is_split = condition.tasks == 1 && condition.round_trip.is_zero();
-        let batches = if is_split { ONE_TASK_BATCHES } else { 1 };
-        let length = condition.batch_duration().div_f64(batches as f64);
-        let first = ONSET_BATCHES + round * ONE_TASK_BATCHES;
+        let batches = self.section.batches_per_round(&condition);
+        let length = condition.batch_duration();
+        let first = ONSET_BATCHES + round * REPEATS;
         for number in first..first + batches {
             for side in random.shuffled(self.section.sides_of(&condition)) {
                 let cell = Cell { condition, side };
@@ -430,8 +439,15 @@ impl Condition {
         }
     }
 
-    /// Returns the duration of one batch under this condition, before any split.
+    fn is_one_local_task(&self) -> bool {
+        self.tasks == 1 && self.round_trip.is_zero()
+    }
+
+    /// Returns the duration of one batch under this condition.
     fn batch_duration(&self) -> Duration {
+        if self.is_one_local_task() {
+            return ONE_TASK_BATCH;
+        }
         let for_links = self.round_trip * ROUND_TRIPS_MIN;
         let for_tasks = BATCH_PER_TASK.mul_f64(self.tasks as f64);
         BATCH.max(for_links).max(for_tasks)
