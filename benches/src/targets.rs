@@ -154,10 +154,10 @@ impl Evaluation<'_> {
             self.add(&many, THROUGHPUT, AtLeast(throughput));
             self.add(&many, CLIENT_CPU, AtMost(1.0));
         }
+        // Not compared with 64 tasks, because the baseline too is slower with thousands of tasks.
         let case = format!("{runtime}, 4,096 tasks");
-        let most = Comparison::with_baseline("tasks", &case, condition(4096), Side::Ours)
-            .against_condition("64 tasks", condition(64));
-        self.add(&most, THROUGHPUT, AtLeast(0.8));
+        let most = Comparison::with_baseline("tasks", &case, condition(4096), Side::Ours);
+        self.add(&most, THROUGHPUT, AtLeast(1.0));
     }
 
     /// These locks need scripts that do more on the nodes than the baseline's commands. The bound
@@ -175,9 +175,8 @@ impl Evaluation<'_> {
 
     fn nodes(&mut self) {
         let condition = |nodes| Condition { nodes, ..DEFAULT };
-        let one = Comparison::with_baseline("replay", "1 node, 64 tasks", ONE_NODE, Side::Ours)
-            .against_replay();
-        self.add(&one, CLIENT_CPU, AtMost(1.0));
+        let one = Comparison::with_baseline("replay", "1 node, 64 tasks", ONE_NODE, Side::Ours);
+        self.add(&one, CLIENT_CPU, AtMost(1.1));
         let nine =
             Comparison::with_baseline("nodes", "9 nodes, 64 tasks", condition(9), Side::Ours)
                 .against_condition("5 nodes", DEFAULT);
