@@ -2,7 +2,7 @@
 # Measures everything that docs/performance.md shows, and writes the results into that page.
 #
 #   sh benches/figures.sh            all parts, in about 20 minutes on an otherwise idle Linux machine
-#   sh benches/figures.sh PART...    only these parts
+#   sh benches/figures.sh PART...    only these parts, as a trial: the page says that all figures are from one commit
 #
 # BENCH_SECONDS (300) is the duration of `make bench`.
 #
@@ -19,10 +19,11 @@ out=target/figures
 main() {
     mkdir -p "$out" docs/performance
     cargo build --release --locked -p redlock-bench
-    describe_machine | save machine
+    cpu_times >"$out/cpu-times"
     for part in ${*:-$PARTS}; do
         echo "== $part" >&2
         measure "$part"
+        describe_machine | save machine
         update_page
     done
 }
@@ -55,9 +56,19 @@ save() {
 
 describe_machine() {
     processor=$(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1)
-    echo "- Machine: $(nproc) cores, $processor, Linux $(uname -r | cut -d . -f 1,2)"
+    echo "- Machine: $(nproc) cores, $processor, Linux $(uname -r | cut -d . -f 1,2), $(steal_percent) % steal time"
     echo "- Software: commit $(git rev-parse --short HEAD), Rust $(rustc -V | cut -d ' ' -f 2)," \
         "Redis $(redis-server --version | sed 's/.* v=\([^ ]*\).*/\1/')"
+}
+
+# Prints the machine's total CPU time and its steal time, which is the time that a hypervisor has withheld.
+cpu_times() {
+    awk '$1 == "cpu" { print $2 + $3 + $4 + $5 + $6 + $7 + $8 + $9, $9 }' /proc/stat
+}
+
+# Prints the share of steal time since the measurements began.
+steal_percent() {
+    echo "$(cat "$out/cpu-times") $(cpu_times)" | awk '{ printf "%.1f", 100 * ($4 - $2) / ($3 - $1) }'
 }
 
 update_page() {
