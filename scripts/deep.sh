@@ -29,7 +29,7 @@ docker       5  docker|crates/redlock-testing            make docker-test
 planted      6  src/verification/planted|crates/redlock-lab make planted
 released     6  src|tests/released                       make released
 shop         6  examples/shop|crates/redlock-lab/src/chaos/service make shop shop-mistakes SEEDS=1
-counts       7  src|benches|Cargo                        make counts
+counts       8  src|benches|Cargo                        cargo test --release --locked -p redlock-bench --test '*' && make counts
 newest       8  Cargo                                    sh scripts/newest.sh
 image        9  Dockerfile|scripts/image|crates/redlock-cli sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
 platforms    12 src|crates|Cargo|scripts/platforms|tests/platforms sh scripts/platforms.sh
