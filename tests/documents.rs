@@ -65,6 +65,21 @@ fn every_link_leads_somewhere() {
     );
 }
 
+/// A registry shows a crate's README without the files around it.
+#[test]
+fn readmes_of_published_crates_link_to_no_file() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut readmes = files(&root.join("crates"), "md");
+    readmes.retain(|page| page.ends_with("README.md"));
+    readmes.push(root.join(env!("CARGO_PKG_README")));
+    assert!(readmes.len() > 1, "{readmes:?}");
+    for readme in readmes {
+        let mut links = links_of(&fs::read_to_string(&readme).unwrap());
+        links.retain(|(_, link)| !link.starts_with('#'));
+        assert_eq!(links, [], "{}", readme.display());
+    }
+}
+
 /// Whether there is a file, and the heading in it that is named behind `#`.
 fn leads_somewhere(target: &str) -> bool {
     let Some((path, heading)) = target.split_once('#') else {
