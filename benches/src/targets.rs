@@ -175,8 +175,9 @@ impl Evaluation<'_> {
 
     fn nodes(&mut self) {
         let condition = |nodes| Condition { nodes, ..DEFAULT };
-        let one = Comparison::with_baseline("replay", "1 node, 64 tasks", ONE_NODE, Side::Ours);
-        self.add(&one, CLIENT_CPU, AtMost(1.1));
+        let one = Comparison::with_baseline("replay", "1 node, 64 tasks", ONE_NODE, Side::Ours)
+            .against_replay();
+        self.add(&one, CLIENT_CPU, AtMost(0.8));
         let nine =
             Comparison::with_baseline("nodes", "9 nodes, 64 tasks", condition(9), Side::Ours)
                 .against_condition("5 nodes", DEFAULT);
