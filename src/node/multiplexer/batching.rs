@@ -14,7 +14,7 @@ use crate::node::connection::ReadBuffer;
 /// without the multiplexer's mutex. The other functions must not take a lock, or call code that
 /// might.
 pub(crate) trait Batching: Sized + Send + Unpin + 'static {
-    /// The state of one call: its commands, and the replies so far.
+    /// The state of one call: its commands, and the replies so far. It is dropped under the mutex.
     type Call: Send;
     /// The commands of one call. They are cloned for each write, which must be cheap.
     type Commands: Clone + Send + Unpin;
