@@ -35,7 +35,7 @@ measure() {
     counts) transcript counts counts ;;
     contention) transcript contention contention tasks processes && transcript waiters contention clients ;;
     fleet) transcript fleet fleet --clients 1000 --only idle ;;
-    held) transcript held held_locks --seconds 10 ;;
+    held) transcript held held_locks ;;
     *) echo "no part $1; the parts are: $PARTS" >&2 && exit 64 ;;
     esac
 }
