@@ -159,3 +159,26 @@ fn record_latency(histogram: &mut Histogram<u64>, nanos: u64) {
 fn lock_tally(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
     tally.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
+
+    use redlock_quorum::testing::InProcessCluster;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_acquisition_counts_only_when_its_wait_has_ended() {
+        for (duration, failures) in [(MAX_WAIT / 2, 0), (MAX_WAIT * 3 / 2, 1)] {
+            let cluster = InProcessCluster::new();
+            let redlock = cluster.connect().await;
+            cluster.cut_off();
+            let load = LoadGenerator::start(vec![redlock.mutex("bench").unwrap()]).unwrap();
+            tokio::time::sleep(duration).await;
+            let measured = load.stop().await;
+            assert_eq!(measured.tally.lock.len(), 0, "after {duration:?}");
+            assert_eq!(measured.failure_count(), failures, "after {duration:?}");
+        }
+    }
+}
