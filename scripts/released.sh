@@ -7,7 +7,7 @@
 # The clients are tests/released/client.rs, built with each library; tests/released/contend.rs plays and judges.
 set -eu
 
-RELEASED="931eaf8 6984287 c137027 c22ba79a 41ba6e6b"
+RELEASED="931eaf8 6984287 c137027 c22ba79a 41ba6e6b b145925d"
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 work=$here/target/released
 
