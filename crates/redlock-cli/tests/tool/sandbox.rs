@@ -1,5 +1,7 @@
 //! The tool in its own PID namespace, as under bwrap or firejail, or in a container.
 
+use std::io::Write as _;
+
 use rustix::process::Signal;
 
 use crate::inheritance::with_job_control;
@@ -9,9 +11,17 @@ use crate::support::{Ended, Scene, eventually, shell};
 /// Makes a program the first process of a namespace, whose process group is outside.
 const SANDBOX: &str = "unshare --user --map-root-user --pid --fork --mount-proc --kill-child";
 
-/// Whether this machine allows sandboxes at all.
+/// Whether this machine allows sandboxes. If not, reports the calling test as skipped.
 fn is_possible() -> bool {
-    Ended::of(&mut shell(&format!("{SANDBOX} true"))).code == 0
+    let probe = Ended::of(&mut shell(&format!("{SANDBOX} true")));
+    if probe.code != 0 {
+        let thread = std::thread::current();
+        let test = thread.name().unwrap_or_default();
+        let line = format!("\nSKIPPED {test}: no namespaces: {}\n", probe.stderr.trim());
+        // The harness would hide the `eprintln!` of a test that passes.
+        std::io::stderr().write_all(line.as_bytes()).unwrap();
+    }
+    probe.code == 0
 }
 
 /// The bug: a process group without a number was taken for impossible, so that the command read nothing from
