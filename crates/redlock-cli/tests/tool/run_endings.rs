@@ -1,5 +1,5 @@
-//! Every way in which `redlock run` can end, as in the table of docs/run.md: what happens to the
-//! command, its descendants and the lock.
+//! Every way in which `redlock run` can end: what happens to the command, its descendants and the
+//! lock.
 
 use std::thread;
 
@@ -88,18 +88,46 @@ const WAYS: [Way; 27] = [
     ["KILL, to redlock and its guardian at once", "obedient", "", KILL_BOTH],
 ];
 
+/// The expected outcome of each of [`WAYS`]. A signal in the first column is sent to `redlock run`,
+/// unless the row names another process. The next two columns have the signals that the command and
+/// its descendants receive. The command exits with 7 normally, and with 42 after a signal.
+const OUTCOMES: &str = "\
+| event | command | descendants | lock | exit code |
+|---|---|---|---|---|
+| the command exits | exits | TERM | released after all have exited | 7 |
+| the command exits, and its descendants ignore TERM | exits | KILL | released after all have exited | 7 |
+| the command exits, with `--leave-running` | exits | still running | released when the command exits | 7 |
+| KILL, to the command | KILL | TERM | released after all have exited | 137 |
+| HUP | HUP | TERM | released after all have exited | 42 |
+| INT | INT | TERM | released after all have exited | 42 |
+| QUIT | QUIT | TERM | released after all have exited | 42 |
+| TERM | TERM | TERM | released after all have exited | 42 |
+| TERM, to redlock and its guardian | TERM | TERM | released after all have exited | 42 |
+| TERM, which the command ignores | still running | still running | still held | 7 |
+| TERM, which all processes ignore, with `--kill-after` | KILL | KILL | released after all have exited | 137 |
+| USR1 | USR1, still running | still running | still held | 7 |
+| USR2 | USR2, still running | still running | still held | 7 |
+| WINCH | WINCH, still running | still running | still held | 7 |
+| PWR | PWR, still running | still running | still held | 7 |
+| HUP, when the command is a shell with children | HUP | HUP | released after all have exited | 42 |
+| USR1, when the command is a shell with children | USR1, still running | still running | still held | 7 |
+| the lock is lost | TERM | TERM | lost before they exit | 74 |
+| the lock is lost, and all processes ignore TERM | KILL | KILL | lost before they exit | 74 |
+| KILL | TERM | TERM | expires after all have exited | 137 |
+| KILL, and all processes ignore TERM | KILL | KILL | expires after all have exited | 137 |
+| KILL, to the process group of redlock | TERM | TERM | expires after all have exited | 137 |
+| ABRT | TERM | TERM | expires after all have exited | 134 |
+| ALRM | TERM | TERM | expires after all have exited | 142 |
+| STOP, then CONT after the lease has expired | TERM | TERM | expires after all have exited | 74 |
+| KILL, to the guardian | KILL | TERM | released after all have exited | 137 |
+| KILL, to redlock and its guardian at once | KILL | still running | expires while descendants still run | 137 |
+";
+
 #[test]
-fn the_table_of_ways_to_end_is_true() {
-    let page = include_str!("../../../../docs/run.md");
-    let rows = page
-        .lines()
-        .skip_while(|line| !line.starts_with("| event |"));
-    let documented: Vec<&str> = rows
-        .skip(2)
-        .take_while(|line| line.starts_with('|'))
-        .collect();
-    assert_eq!(documented.len(), WAYS.len(), "each way has a row");
-    let all: Vec<_> = WAYS.into_iter().zip(&documented).collect();
+fn each_ending_has_the_expected_signals_lock_state_and_exit_code() {
+    let expected: Vec<&str> = OUTCOMES.lines().skip(2).collect();
+    assert_eq!(expected.len(), WAYS.len(), "each way has a row");
+    let all: Vec<_> = WAYS.into_iter().zip(&expected).collect();
     let mut seen = Vec::new();
     for some in all.chunks(AT_ONCE) {
         thread::scope(|scope| {
@@ -110,15 +138,13 @@ fn the_table_of_ways_to_end_is_true() {
             seen.extend(running.into_iter().map(|one| one.join().unwrap()));
         });
     }
-    let seen = seen.join("\n");
-    assert!(
-        documented.join("\n") == seen,
-        "docs/run.md has to say:\n{seen}"
-    );
+    for (seen, expected) in seen.iter().zip(&expected) {
+        assert_eq!(seen, expected);
+    }
 }
 
 /// Tests one way, and returns its row of the table.
-fn take([name, manners, options, act]: Way, documented: &str) -> String {
+fn take([name, manners, options, act]: Way, expected: &str) -> String {
     let scene = Scene::new(3);
     scene.write("member", MEMBER);
     scene.write("command", COMMAND);
@@ -137,12 +163,12 @@ fn take([name, manners, options, act]: Way, documented: &str) -> String {
     let names = format!("tool={} guardian={guardian} command={command}", tool.id());
     let act = scene.shell(&format!("{names}\n{act}"));
 
-    let goes_on = documented.contains(" still held ");
-    let leaves = documented.contains(" still running |") && !goes_on;
+    let goes_on = expected.contains(" still held ");
+    let leaves = expected.contains(" still running |") && !goes_on;
     let (mut is_lapsing, mut is_beside) = (false, false);
     eventually(name, || {
         if goes_on {
-            return documented.contains(&format!("| {} |", ends(&scene)));
+            return expected.contains(&format!("| {} |", ends(&scene)));
         }
         // The key is read first: a member that is found after the key was gone has run without the lock.
         let is_held = is_held(&scene);
