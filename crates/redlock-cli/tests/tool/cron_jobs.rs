@@ -83,6 +83,25 @@ fn a_run_that_is_skipped_for_an_earlier_one_speaks_up() {
     assert!(!scene.has("ran"));
 }
 
+/// The example runs with a hold time that is shorter than its wait, as for a job of every minute.
+/// The bug: it lacked `--conflict-exit-code 0`, so each host waited for its turn and ran the job.
+#[test]
+fn the_cron_example_of_the_help_runs_a_short_job_once() {
+    let scene = Scene::new(3);
+    let help = scene.run("run --help").stdout.replace("\\\n", "");
+    let mut examples = help
+        .lines()
+        .filter(|line| line.starts_with("  redlock run"));
+    let example = examples.find(|line| line.contains("--hold-at-least 50m"));
+    let example = example.unwrap().replace("50m", "12s");
+    scene.write("job", "#!/bin/sh\necho ran >>runs\n");
+    scene.shell("install job hourly.sh").finish().quietly(0);
+    for host in [(); 3].map(|()| scene.shell(&example)) {
+        host.finish().ends(0);
+    }
+    assert_eq!(scene.read("runs"), "ran\n");
+}
+
 /// The bug: of two hosts that ran a job of each minute with `--wait 1m --hold-at-least 50s`, the second one ran it at second
 /// 51.
 #[test]

@@ -33,16 +33,17 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   redlock run nightly-backup -- backup --full
   redlock run --ttl 20s --wait 5m deploy:shop -- ./deploy.sh
-  redlock run --ttl 1m --max-ttl 1m nightly-backup -- backup --full
   redlock run --config /etc/redlock.toml KEY -- COMMAND
 
-Run a job on only one of several hosts. The other hosts exit with 0 and print nothing:
+Skip a job while another host is running it. The skipping host exits with 0:
   redlock run --no-wait --conflict-exit-code 0 report -- make report
 
 Run an hourly cron job that is installed on several hosts. The lock stays held for 50 minutes \
 even if the job finishes or fails sooner, so a host with a late clock does not repeat the job. \
-The one-minute wait covers the 22 s quarantine of nodes that have just restarted:
-  redlock run --wait 1m --hold-at-least 50m hourly -- ./hourly.sh
+The other hosts exit with 0. The one-minute wait covers the quarantine of nodes that have just \
+restarted:
+  redlock run --wait 1m --hold-at-least 50m --conflict-exit-code 0 \\
+      hourly -- ./hourly.sh
 
 Terminate a job after 50 minutes, so that a hung job does not block the next hourly run:
   redlock run --set max_hold=50m hourly -- ./hourly.sh

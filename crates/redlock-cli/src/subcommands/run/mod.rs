@@ -40,8 +40,8 @@ pub(crate) struct Args {
     #[command(flatten)]
     common: CommonArgs,
     /// How long to wait for the lock, such as 250ms, 10s or 1m30s. If you pass both --hold-at-least
-    /// and --conflict-exit-code 0, the wait is also limited so that a waiting host cannot repeat
-    /// the job; see docs/run.md, "Cron jobs" [default: 30s].
+    /// and --conflict-exit-code 0, the wait for a held lock is also limited to half of
+    /// --hold-at-least; see docs/run.md, "Cron jobs" [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
     /// Try once, and give up if another owner holds the lock.

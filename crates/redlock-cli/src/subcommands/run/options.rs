@@ -27,8 +27,10 @@ pub(super) struct CommonArgs {
     /// long. The lock is renewed after each third of the TTL [default: 10s].
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     ttl: Option<Duration>,
-    /// Upper limit for --ttl, from 10ms to 24h. Use the same value in all clients, because the
-    /// largest value determines how long a restarted node stays in quarantine [default: 20s].
+    /// Upper limit for --ttl, from 10ms to 24h. Keep it at 20s or less: a longer lock can be
+    /// granted twice after one node has lost its data. A long command needs no long TTL, because
+    /// the lock is renewed. Use the same value in all clients, because the largest value, up to
+    /// 20s, determines how long a restarted node stays in quarantine [default: 20s].
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     max_ttl: Option<Duration>,
     /// Time between SIGTERM and SIGKILL when redlock terminates the command. If you pass this
