@@ -8,14 +8,6 @@ use crate::support::{Scene, assert_like, eventually, program};
 /// The options of a job in a crontab.
 const CRON: &str = "--no-wait --conflict-exit-code=0";
 
-/// A main process that lets its worker finish after a signal. The worker ends when `go` exists.
-const MAIN: &str = "
-    sh -c 'touch works; until [ -e go ]; do sleep 0.02; done; touch done' &
-    worker=$!
-    trap 'touch told' HUP TERM
-    touch ready
-    until wait $worker && [ -e done ]; do :; done";
-
 /// The bug: who repeated the line of the crontab, after its job had failed, saw an exit code of 0 and no word.
 #[test]
 fn who_repeats_a_job_at_a_terminal_learns_how_the_last_run_ended() {
@@ -135,56 +127,6 @@ fn a_failed_job_can_leave_its_lock_to_the_next_host() {
     scene.run(&format!("{job} true")).quietly(0);
     scene.run(&format!("{job} true")).ends(75);
     scene.run("run --release-on-failure k -- true").ends(64);
-}
-
-/// The order of events: a program waits for the task of its worker before it ends. The bug: redlock sent the signal to the
-/// worker as well, and the task was lost.
-#[cfg(target_os = "linux")]
-#[test]
-fn a_signal_reaches_the_command_and_not_its_workers() {
-    let scene = Scene::new(3);
-    scene.write("main", MAIN);
-    // Under another name, a shell stands in for a program such as Celery.
-    scene.shell("ln -s /bin/sh celery").finish().quietly(0);
-    for (command, signal) in [
-        ("./celery main", Signal::HUP),
-        ("./celery main", Signal::TERM),
-        ("sh -c 'exec ./celery main'", Signal::TERM),
-        ("sh -c 'trap : TERM; ./celery main; exit'", Signal::TERM),
-    ] {
-        let tool = scene.start(&format!("run k -- {command}"));
-        scene.appears("ready");
-        scene.appears("works");
-        tool.signal(signal);
-        scene.appears("told");
-        scene.run("inspect k").ends(0);
-        scene.create("go");
-        tool.finish().quietly(0);
-        assert!(scene.has("done"), "{command}, {signal:?}");
-        scene.shell("rm works ready told go done").finish().ends(0);
-    }
-}
-
-/// A shell runs a trap only after its foreground child has ended. The bug: the child got no signal,
-/// so the script did not stop.
-#[cfg(target_os = "linux")]
-#[test]
-fn a_shell_script_with_a_trap_and_a_foreground_child_stops() {
-    let scene = Scene::new(3);
-    let script = "trap 'exit 42' HUP TERM\nsh -c 'touch ready; exec sleep 600'\ntouch next\n";
-    for (interpreter, subcommand, signal) in [
-        ("/bin/sh", "elect", Signal::TERM),
-        ("/usr/bin/env sh", "run", Signal::HUP),
-    ] {
-        scene.write("wrapper", format!("#!{interpreter}\n{script}"));
-        let tool = scene.shell(&format!(
-            "chmod +x wrapper; exec redlock {subcommand} k -- ./wrapper"
-        ));
-        scene.appears("ready");
-        tool.end(signal, 42);
-        assert!(!scene.has("next"));
-        scene.shell("rm ready wrapper").finish().ends(0);
-    }
 }
 
 /// The bug: after a full-screen command that had to be killed, the terminal showed nothing of what was typed, and Ctrl-C

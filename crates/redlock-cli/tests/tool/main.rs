@@ -46,6 +46,7 @@ mod run;
 #[cfg(target_os = "linux")]
 mod run_endings;
 mod run_refusals;
+mod run_signals;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod secrets;

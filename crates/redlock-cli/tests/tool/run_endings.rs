@@ -24,20 +24,15 @@ done
 "#;
 
 /// A command with a child, and with a descendant that has left the process group and the session. A shell
-/// starts both with the keyboard's signals ignored, which `env` reverts. The command is no shell to
-/// redlock unless it is started under the name `sh`.
+/// starts both with the keyboard's signals ignored, which `env` reverts.
 const COMMAND: &str = r#"
 hear='env --default-signal=HUP,INT,QUIT,TERM,USR1,USR2,WINCH,PWR'
-ln -s /bin/sh program
-program=./program manners=$1 others=$1
-case $1 in
-    stubborn) others=obedient ;;
-    shell) program=sh manners=obedient others=obedient ;;
-esac
+others=$1
+if [ $1 = stubborn ]; then others=obedient; fi
 $hear sh ./member child "$others" &
 $hear setsid sh ./member escaped "$others" &
 until [ -e pid-child ] && [ -e pid-escaped ]; do sleep 0.01; done
-exec $hear $program ./member command "$manners"
+exec $hear sh ./member command "$1"
 "#;
 
 const MEMBERS: [&str; 3] = ["command", "child", "escaped"];
@@ -74,8 +69,8 @@ const WAYS: [Way; 27] = [
     ["USR2", "obedient", "", "kill -USR2 $tool"],
     ["WINCH", "obedient", "", "kill -WINCH $tool"],
     ["PWR", "obedient", "", "kill -PWR $tool"],
-    ["HUP, when the command is a shell with children", "shell", "", "kill -HUP $tool"],
-    ["USR1, when the command is a shell with children", "shell", "", "kill -USR1 $tool"],
+    ["HUP, with `--signal-descendants`", "obedient", "--signal-descendants", "kill -HUP $tool"],
+    ["USR1, with `--signal-descendants`", "obedient", "--signal-descendants", "kill -USR1 $tool"],
     ["the lock is lost", "obedient", "", LOSE],
     ["the lock is lost, and all processes ignore TERM", "deaf", KILL_SOON, LOSE],
     ["KILL", "obedient", "", "kill -KILL $tool"],
@@ -109,8 +104,8 @@ const OUTCOMES: &str = "\
 | USR2 | USR2, still running | still running | still held | 7 |
 | WINCH | WINCH, still running | still running | still held | 7 |
 | PWR | PWR, still running | still running | still held | 7 |
-| HUP, when the command is a shell with children | HUP | HUP | released after all have exited | 42 |
-| USR1, when the command is a shell with children | USR1, still running | still running | still held | 7 |
+| HUP, with `--signal-descendants` | HUP | HUP | released after all have exited | 42 |
+| USR1, with `--signal-descendants` | USR1, still running | USR1, still running | still held | 7 |
 | the lock is lost | TERM | TERM | lost before they exit | 74 |
 | the lock is lost, and all processes ignore TERM | KILL | KILL | lost before they exit | 74 |
 | KILL | TERM | TERM | expires after all have exited | 137 |

@@ -42,30 +42,23 @@ impl Descendants {
             .collect()
     }
 
-    /// Returns the descendants that are running, which excludes zombies.
+    /// Returns the descendants that are running, which excludes zombies. A parent precedes its
+    /// children: a shell that is signalled after its child would begin its next command.
     fn running_processes(&self) -> Vec<Process> {
-        let all = list_processes();
-        let mut found: HashSet<i32> = HashSet::from([getpid().as_raw_nonzero().get()]);
-        loop {
-            let before = found.len();
-            let children = all.iter().filter(|process| {
-                found.contains(&process.parent) && !self.excluded.contains(&process.pid)
-            });
-            let children: Vec<i32> = children
-                .map(|process| process.pid.as_raw_nonzero().get())
-                .collect();
-            found.extend(children);
-            if found.len() == before {
-                break;
+        let us = getpid();
+        let mut others = list_processes();
+        others.retain(|process| process.pid != us && !self.excluded.contains(&process.pid));
+        let mut found = Vec::new();
+        let mut parents = vec![us];
+        while let Some(parent) = parents.pop() {
+            let parent = parent.as_raw_nonzero().get();
+            for child in others.extract_if(.., |process| process.parent == parent) {
+                parents.push(child.pid);
+                found.push(child);
             }
         }
-        let us = getpid();
-        let is_member = |process: &Process| {
-            process.pid != us
-                && !process.is_zombie
-                && found.contains(&process.pid.as_raw_nonzero().get())
-        };
-        all.into_iter().filter(is_member).collect()
+        found.retain(|process| !process.is_zombie);
+        found
     }
 
     /// Returns the running descendants, each formatted as `name (pid)`.

@@ -57,6 +57,8 @@ pub(super) struct TerminationPolicy {
     pub(super) limit_passed_on: bool,
     /// Whether descendants may keep running after the command has exited by itself.
     pub(super) leave_running: bool,
+    /// Whether a forwarded signal also goes to the command's descendants.
+    pub(super) signal_descendants: bool,
 }
 
 impl TerminationPolicy {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use redlock_console::processes::{
     Descendants, KILL_TIMEOUT, POLL_INTERVAL, Reaped, Reaper, adopt_orphans, now, read_process,
 };
-use redlock_console::signals::{ALL, ENDING, Signals};
+use redlock_console::signals::{ALL, Signals};
 use redlock_console::{Exit, Failure, clock};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
@@ -24,9 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::child_handle::TerminationPolicy;
 use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
-use super::platform::{
-    GROUP_OUTSIDE_NAMESPACE, children_of_shell, own_executable_command, socket_address,
-};
+use super::platform::{GROUP_OUTSIDE_NAMESPACE, own_executable_command, socket_address};
 
 /// How long descendants may take to exit by themselves after the command has exited: long enough to
 /// drain a pipe.
@@ -275,24 +273,14 @@ impl Guardian {
         }
     }
 
-    /// Forwards a signal to the command only, not to its child processes. The command knows best
-    /// which work they must finish before they stop.
-    ///
-    /// Shells are the exception. A shell forwards no signals, and runs a trap only after its
-    /// foreground child has exited, so a terminating signal is sent to a shell's children too.
+    /// Forwards a signal. By default only the command gets it, as it would without redlock: the
+    /// command knows best which work its children must finish before they stop.
     fn forward_signal(&mut self, signal: Signal, now: Instant) {
-        if let Some(command) = self.command {
-            // List the children before signalling, so that programs started by a trap are spared.
-            let children = if ENDING.contains(&signal) {
-                children_of_shell(command)
-            } else {
-                Vec::new()
-            };
-            // Signal the shell before its children. Otherwise it would see a child exit, and
-            // continue with its next command.
-            for process in [command].into_iter().chain(children) {
-                let _ = kill_process(process, signal);
-            }
+        if self.config.ending.signal_descendants {
+            self.descendants.signal_all(signal);
+            self.signal_unlisted_command(signal);
+        } else if let Some(command) = self.command {
+            let _ = kill_process(command, signal);
         }
         if signal == Signal::TERM && self.config.ending.limit_passed_on {
             self.schedule_kill_by(now + self.config.ending.kill_after);

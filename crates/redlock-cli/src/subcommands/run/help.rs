@@ -19,8 +19,8 @@ time. A command without --shared is a writer: it waits for the current readers t
 readers wait behind it. With --slots N, the lock is a semaphore that at most N commands can hold \
 at the same time.
 
-redlock forwards signals to COMMAND, so that COMMAND can shut down gracefully. If COMMAND is a \
-shell or a shell script, its direct children also get HUP, INT, QUIT and TERM. After COMMAND has \
+redlock forwards signals to COMMAND, so that COMMAND can shut down gracefully. Its descendants get \
+these signals only if you pass --signal-descendants. After COMMAND has \
 exited, its descendants have half a second to finish. They then get SIGTERM and later SIGKILL, \
 unless you pass --leave-running. If redlock itself is killed, or is paused until the lock \
 expires, a helper process terminates COMMAND and its descendants. See docs/run.md, \"Signals\".
@@ -60,6 +60,9 @@ Run at most three exports at once, across all hosts:
 
 Give a command up to a minute to exit after SIGTERM:
   redlock run --kill-after 1m worker -- ./worker
+
+Stop a script without waiting for the program that it is running:
+  redlock run --signal-descendants worker -- ./wrapper.sh
 
 Run a script that starts a daemon, and let the daemon continue without the lock:
   redlock run --leave-running deploy:shop -- ./restart-daemon.sh

@@ -25,7 +25,10 @@ use super::terminal_modes::SavedTerminalModes;
 const DEADLINE_UPDATES_PER_TTL: u32 = 10;
 const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const UPDATE_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// A practically infinite timeout, used while there is no reason to kill the guardian.
+/// How long after a forwarded SIGTERM a command that still runs is reported: well before
+/// `docker stop` kills the container, which it does after 10 s.
+const SLOW_STOP: Duration = Duration::from_secs(5);
+/// A practically infinite timeout, for a timer that has not been started.
 const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 pub(super) struct Job<'a> {
@@ -125,6 +128,8 @@ impl Job<'_> {
         );
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut patience = pin!(sleep(FOR_EVER));
+        let mut slow_stop = pin!(sleep(FOR_EVER));
+        let mut has_forwarded_term = false;
         loop {
             tokio::select! {
                 biased;
@@ -164,6 +169,14 @@ impl Job<'_> {
                     was_signalled = true;
                     *is_ending |= matches!(signal, Signal::INT | Signal::TERM);
                     command.forward_signal(signal).await;
+                    if signal == Signal::TERM && !has_forwarded_term {
+                        has_forwarded_term = true;
+                        slow_stop.as_mut().reset(now() + SLOW_STOP);
+                    }
+                }
+                () = slow_stop.as_mut(), if ended.is_none() && loss.is_none() => {
+                    self.report_slow_stop();
+                    slow_stop.as_mut().reset(now() + FOR_EVER);
                 }
                 _ = tick.tick() => command.send_deadline(&self.guard).await,
                 () = reaper.wait_for_child_exit() => command.reap_children(),
@@ -178,6 +191,16 @@ impl Job<'_> {
             loss,
             was_signalled,
         })
+    }
+
+    fn report_slow_stop(&self) {
+        if !self.client.ending.signal_descendants {
+            self.client.report.notice(format_args!(
+                "the command is still running {} after SIGTERM, and keeps the lock. If it is a \
+                 script whose trap waits for a foreground child, see --signal-descendants",
+                setting(SLOW_STOP)
+            ));
+        }
     }
 
     fn report_leftovers(&self, names: &[String]) {

@@ -37,6 +37,11 @@ pub(super) struct CommonArgs {
     /// option, it also applies when redlock receives a SIGTERM and forwards it [default: 5s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     kill_after: Option<Duration>,
+    /// Forward signals to all descendants of the command too. Use it for a shell script with a trap
+    /// and a long foreground child, because a shell runs the trap only after that child has exited.
+    /// It interrupts every program of the script, including those in pipelines.
+    #[arg(long)]
+    signal_descendants: bool,
     /// When the command exits, do not terminate the processes that it has started, such as a
     /// daemon.
     #[arg(long)]
@@ -93,6 +98,7 @@ impl CommonArgs {
             kill_after: self.kill_after.unwrap_or(KILL_AFTER),
             limit_passed_on: self.kill_after.is_some(),
             leave_running: self.leave_running,
+            signal_descendants: self.signal_descendants,
         };
         let other_lists = if self.allow_other_lists {
             ConflictPolicy::Allowed

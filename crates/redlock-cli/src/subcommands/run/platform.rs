@@ -10,17 +10,11 @@ use std::process::Command;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use redlock_console::Failure;
-use redlock_console::processes::list_processes;
 use rustix::process::Pid;
 
 /// A process group outside our PID namespace appears to have this id. That happens in sandboxes
 /// such as bwrap and firejail.
 pub(super) const GROUP_OUTSIDE_NAMESPACE: i32 = 0;
-
-/// The names by which shells are recognized. docs/run.md lists them.
-const SHELLS: [&str; 10] = [
-    "sh", "ash", "bash", "csh", "dash", "fish", "ksh", "mksh", "tcsh", "zsh",
-];
 
 /// Generates a random name for the socket to which the guardian and `run-exec` connect.
 pub(super) fn random_socket_name() -> Result<String, Failure> {
@@ -88,28 +82,3 @@ pub(super) fn die_with_parent() -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     Ok(())
 }
-
-/// Returns the running children of `pid` if that process is a shell. Returns none for any other
-/// process, and on systems without `/proc`.
-pub(super) fn children_of_shell(pid: Pid) -> Vec<Pid> {
-    let pid = pid.as_raw_nonzero().get();
-    let command_line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    if !is_shell(&String::from_utf8_lossy(&command_line)) {
-        return Vec::new();
-    }
-    let all = list_processes().into_iter();
-    let children = all.filter(|process| process.parent == pid && !process.is_zombie);
-    children.map(|process| process.pid).collect()
-}
-
-/// Whether the first word of `/proc/PID/cmdline` names a shell. For a script, that word is the
-/// interpreter. The alternatives are unreliable: the process name would be the script's name, and
-/// the executable may be `busybox`.
-fn is_shell(command_line: &str) -> bool {
-    let program = command_line.split('\0').next().unwrap_or_default();
-    let name = program.rsplit('/').next().unwrap_or_default();
-    SHELLS.contains(&name)
-}
-
-#[cfg(test)]
-mod tests;
