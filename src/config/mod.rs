@@ -349,8 +349,8 @@ impl RedlockBuilder {
         /// with millisecond precision. Must be below the TTL.
         clock_drift_floor(floor: Duration) => values.drift.floor = floor;
 
-        /// The maximum time that one attempt waits for the nodes' replies; above zero and below the
-        /// TTL.
+        /// The maximum time that one round of requests waits for the nodes' replies; above zero and
+        /// below the TTL.
         node_timeout(timeout: Duration) => values.node_timeout = timeout;
 
         /// The maximum time for a connection to a node to become usable; above zero.

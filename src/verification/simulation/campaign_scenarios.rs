@@ -1,4 +1,5 @@
-//! Scenarios with candidates that campaign in the background.
+//! Scenarios with candidates that campaign in the background, and with attempts that need two
+//! rounds to a distant quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::clock::ClientEnv;
-use super::fleet_scenarios::Fleet;
+use super::fleet_scenarios::{Fleet, NODES};
 use crate::{Campaign, Drained, LockError, Redlock};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -112,4 +113,59 @@ async fn errors_are_returned_at_the_start_or_through_the_watch() {
     assert_eq!(terms.changed().await, Ok(None));
     assert!(terms.changed().await.unwrap_err().is_timeout());
     impatient.resign().await;
+}
+
+/// Connects a client whose round trip fits into the default `node_timeout` once, but not twice.
+async fn connect_distant(fleet: &Fleet) -> Redlock {
+    for node in 0..NODES {
+        let route = fleet.network.route((0, node));
+        route.modify(|route| route.extra_reply_delay = SECOND / 5);
+    }
+    let redlock = fleet.connect(0).await;
+    redlock.ready(LONG).await.unwrap();
+    redlock
+}
+
+/// The bug: reading the term and acquiring shared one `node_timeout`, so no attempt succeeded.
+#[tokio::test(start_paused = true)]
+async fn distant_candidate_is_elected() {
+    let fleet = Fleet::new();
+    let redlock = connect_distant(&fleet).await;
+    let election = redlock.election("mails").unwrap().max_wait(SECOND);
+    drop(election.campaign().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_candidate_keeps_its_time_limits() {
+    const TIMER_RESOLUTION: Duration = Duration::from_millis(2);
+    let fleet = Fleet::new();
+    let redlock = connect_distant(&fleet).await;
+    let node_timeout = redlock.coordinator.settings().node_timeout();
+    let max_wait = Duration::from_millis(300);
+    let election = redlock.election("mails").unwrap().max_wait(max_wait);
+
+    let began = fleet.time.now();
+    assert!(election.campaign().await.unwrap_err().is_timeout());
+    assert!(fleet.time.now() - began <= max_wait + TIMER_RESOLUTION);
+
+    let began = fleet.time.now();
+    election.try_campaign().await.unwrap_err();
+    assert!(fleet.time.now() - began <= node_timeout + TIMER_RESOLUTION);
+}
+
+/// The first round picks a slot at random, and its denials name the free slot. The bug: the second
+/// round always timed out, so the waiter needed a lucky first pick.
+#[tokio::test(start_paused = true)]
+async fn distant_waiter_gets_the_last_free_permit() {
+    let fleet = Fleet::new();
+    let distant = connect_distant(&fleet).await;
+    let near = fleet.connect(1).await;
+    near.ready(LONG).await.unwrap();
+    let semaphore = near.semaphore("workers", 32).unwrap();
+    let mut permits = Vec::new();
+    for _ in 0..31 {
+        permits.push(semaphore.acquire().await.unwrap());
+    }
+    let semaphore = distant.semaphore("workers", 32).unwrap().max_wait(SECOND);
+    drop(semaphore.acquire().await.unwrap());
 }

@@ -40,6 +40,11 @@ use crate::types::{
 /// intent expires.
 const INTENT_MARGIN: Duration = Duration::from_secs(1);
 
+/// The number of rounds for which a waiter's attempt has time. A leader candidate reads the term
+/// before it acquires, and a semaphore's first round may only reveal which slot is free. More rounds
+/// would make a head look stalled to its followers.
+const ROUNDS_PER_ATTEMPT: u32 = 2;
+
 /// The state of one waiter. `W` is the handle that wakes the caller, and `E` the error of an
 /// attempt.
 ///
@@ -135,8 +140,10 @@ pub enum SleepWatch {
 pub struct Attempt {
     /// The number of the attempt, starting at 1.
     pub number: u32,
-    /// The timeout for the nodes' replies.
+    /// The timeout for the nodes' replies in one round.
     pub limit: Duration,
+    /// The time for all rounds until a quorum has granted the lock; at least `limit`.
+    pub total_limit: Duration,
     /// The semaphore slot that was reported free, if any.
     pub slot: Option<usize>,
     pub precedence: ReaderPrecedence,
@@ -208,11 +215,18 @@ impl Attempt {
         Self {
             number: 1,
             limit,
+            total_limit: limit,
             slot: None,
             precedence: ReaderPrecedence::New,
             reports_holder: true,
             role: Role::Independent,
         }
+    }
+
+    /// Records that only `left` remains of the total limit, which also limits the next round.
+    pub fn set_time_left(&mut self, left: Duration) {
+        self.total_limit = left;
+        self.limit = self.limit.min(left);
     }
 
     /// Whether the attempt fails early, once a quorum has replied and the remaining nodes are late.
@@ -296,6 +310,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         let limit = self.terms.node_timeout.min(left);
         let attempt = Attempt {
             number: self.failures.saturating_add(1),
+            total_limit: limit.saturating_mul(ROUNDS_PER_ATTEMPT).min(left),
             ..Attempt::without_queue(limit)
         };
         let Some(number) = self.number.or_else(|| self.join_if_needed(queues)) else {
