@@ -122,7 +122,8 @@ fn refuse_blocking_wait() -> Refusal {
     )
 }
 
-/// Checks a client's password. If the server has no password, the user `default` may send any.
+/// Checks a client's password. If the server has no password, the user `default` may send any. As in
+/// Redis, a wrong password does not undo an earlier login.
 fn authenticate(
     session: &mut Session,
     user: Option<&[u8]>,
@@ -145,8 +146,8 @@ fn authenticate(
         .bytes()
         .zip(password)
         .fold(0, |differ, (a, b)| differ | (a ^ b));
-    session.is_authenticated = expected.len() == password.len() && differ == 0;
-    if session.is_authenticated {
+    if expected.len() == password.len() && differ == 0 {
+        session.is_authenticated = true;
         return Ok(());
     }
     warn_rate_limited(

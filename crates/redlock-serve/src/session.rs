@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, FutureExt as _};
 
-use crate::backend::now;
+use crate::backend::{LockHandle, now};
 use crate::commands::Client;
 use crate::error_replies::Refusal;
 use crate::handshake;
@@ -222,25 +222,22 @@ impl Session {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        let Some(name) = requests.first().and_then(|request| request.get(1)).cloned() else {
-            return Ok(StartedCommand::with_ready_reply(Reply::Array(Vec::new())));
+        let names = match requests.first().and_then(|request| request.get(1)) {
+            Some(name) => vec![name.clone()],
+            None => watched.iter().map(|lock| lock.name.clone()).collect(),
         };
-        let lock = self.client.lock_handle(&name)?;
+        let locks = names.iter().map(|name| self.client.lock_handle(name));
+        let locks = locks.collect::<Result<Vec<_>, _>>()?;
         let began = now();
         let reply = async move {
-            let answer = match watched.first().map(|watched| watched.observed.get()) {
-                Some(None) => Err(Refusal::Outage(
-                    "too few nodes answered the WATCH of this lock".to_owned(),
-                )),
-                found => lock.exec_multi(&requests, found.flatten()).await,
-            };
+            let answer = exec(&requests, &locks, &watched).await;
             metrics::record_command("EXEC", began, &answer);
             answer.unwrap_or_else(|refusal| {
                 refusal.count_and_log("EXEC");
                 Reply::Error(refusal.exec_abort_text())
             })
         };
-        Ok(self.start_lock_command(vec![name], reply))
+        Ok(self.start_lock_command(names, reply))
     }
 
     fn start_lock_command(
@@ -254,6 +251,32 @@ impl Session {
             lock_names: names,
             reply: reply.boxed(),
         }
+    }
+}
+
+/// Runs a transaction, unless a watched lock has changed. `locks` has the transaction's lock or, if
+/// the transaction is empty, the lock of each entry in `watched`.
+async fn exec(
+    requests: &[Request],
+    locks: &[LockHandle],
+    watched: &[WatchedLock],
+) -> Result<Reply, Refusal> {
+    let mut reply = Reply::Array(Vec::new());
+    for (index, lock) in locks.iter().enumerate() {
+        let observed = watched.get(index).map(WatchedLock::observed).transpose()?;
+        reply = lock.exec_multi(requests, observed).await?;
+        if matches!(reply, Reply::NilArray) {
+            break;
+        }
+    }
+    Ok(reply)
+}
+
+impl WatchedLock {
+    fn observed(&self) -> Result<&Option<HeldLock>, Refusal> {
+        self.observed.get().ok_or_else(|| {
+            Refusal::Outage("too few nodes answered the WATCH of this lock".to_owned())
+        })
     }
 }
 

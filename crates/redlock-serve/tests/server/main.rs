@@ -470,6 +470,23 @@ fn a_transaction_does_nothing_when_the_lock_has_changed_hands() {
     play(&mut Scene::new().two_clients(), conversation);
 }
 
+#[test]
+fn empty_transaction_checks_every_watched_lock() {
+    let conversation = "
+        a: WATCH k l => +OK
+        b: SET l 1 NX PX 60000 => +OK
+        a: MULTI => +OK
+        a: EXEC => no list
+        a: WATCH k l => +OK
+        a: MULTI => +OK
+        a: EXEC => []
+        a: WATCH l l => +OK
+        b: DEL l => :1
+        a: MULTI => +OK
+        a: EXEC => no list";
+    play(&mut Scene::new().two_clients(), conversation);
+}
+
 /// The bug: `EXEC` answered a list of errors, which most libraries take for "done", so that each client went on as the
 /// holder.
 #[test]
@@ -611,6 +628,8 @@ fn nothing_is_served_without_the_password() {
         a: GET k => -NOAUTH…
         a: HELLO 3 AUTH default secret => [server redis…proto :3
         b: AUTH secret => +OK
+        b: AUTH wrong => -WRONGPASS…
+        b: HELLO 3 AUTH default wrong => -WRONGPASS…
         b: SET k 1 NX PX 1000 => +OK";
     play(
         &mut [Client::connect(port), Client::connect(port)],
