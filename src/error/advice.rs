@@ -338,8 +338,9 @@ impl TlsCause {
                 "Check the certificates and the TLS settings of this node."
             }
             Self::ServerCertificate => {
-                "Give the server a certificate that a CA has signed. If you cannot replace a self-signed one, \
-                 dangerous_skip_tls_verification accepts any certificate, including an impostor's."
+                "Reissue the server's certificate. If it is self-signed, put the new one into \
+                 tls_ca_file too. If you cannot replace it, dangerous_skip_tls_verification accepts \
+                 any certificate, including an impostor's."
             }
             Self::NotTls | Self::TlsOnly => {
                 "Check the URL's port and its scheme: redis:// is plain TCP, and rediss:// is TLS."

@@ -351,7 +351,8 @@ impl fmt::Display for TlsCause {
             Self::ServerCertificate => {
                 "the server's certificate is a CA certificate, or otherwise not valid for a \
                  server; issue an X.509 version 3 certificate that has the host name in \
-                 subjectAltName"
+                 subjectAltName, and pass `-addext basicConstraints=critical,CA:FALSE` to `openssl \
+                 req -x509`"
             }
             Self::ClientCertificate => {
                 "the client certificate is missing or was rejected; set `tls_cert_file` and \

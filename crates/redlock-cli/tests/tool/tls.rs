@@ -1,6 +1,6 @@
 //! TLS settings that can only be tested in a separate process.
 
-use redlock_testing::LocalCluster;
+use redlock_testing::{LocalCluster, TlsFiles};
 
 use crate::certificates::{Authority, Validity};
 use crate::support::{Ended, Scene, shell};
@@ -33,4 +33,34 @@ fn a_system_that_trusts_nobody_is_a_mistake_in_the_settings() {
     let ended = Ended::of(&mut shell(&format!("{nobody} {check}")));
     ended.tells(78, "…tls_ca_file: cannot read the certificates that…");
     assert_eq!(ended.stderr.lines().count(), 1, "{ended:?}");
+}
+
+/// Runs the manual's `openssl` command as printed, and with the constraint that is OpenSSL's default.
+#[test]
+fn self_signed_certificate_works_once_it_is_reissued() {
+    let manual = include_str!("../../../../docs/connecting.md");
+    let mut blocks = manual
+        .split("```")
+        .filter_map(|block| block.strip_prefix("sh\n"));
+    let reissue = blocks
+        .find(|block| block.starts_with("openssl req"))
+        .unwrap();
+    let as_ca = reissue.replace("CA:FALSE", "CA:TRUE");
+    for (command, code, message) in [(&*as_ca, 69, "…CA:FALSE…"), (reissue, 0, "")] {
+        let directory = tempfile::tempdir().unwrap();
+        Ended::of(shell(command).current_dir(&directory)).ends(0);
+        let certificate = directory.path().join("server.pem");
+        let files = TlsFiles {
+            certificate: certificate.clone(),
+            key: directory.path().join("server.key"),
+            ca: certificate.clone(),
+        };
+        let servers = LocalCluster::builder().nodes(1).tls(files);
+        let scene = Scene::of(servers.directive("tls-auth-clients", "no"));
+        let arguments = format!(
+            "run --no-wait --set tls_ca_file={} --set tls_server_name=lock-a.internal job -- true",
+            certificate.display()
+        );
+        scene.run(&arguments).tells(code, message);
+    }
 }
