@@ -309,7 +309,7 @@ impl NodeGroup {
     }
 
     /// The connected nodes whose grants count now.
-    fn eligible_nodes(&self) -> NodeSet {
+    pub(crate) fn eligible_nodes(&self) -> NodeSet {
         let now = self.now();
         let snapshot = self.tracker.snapshot();
         let live = self.connected_nodes().iter();

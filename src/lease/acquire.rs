@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::{Instrument as _, warn};
 
-use super::attempt::{LockRequest, attempt};
+use super::attempt::{LockRequest, TokenLabel, attempt};
 use super::denials::{resource_to_wait_for, with_holder};
 use super::shared_lease::SharedLease;
 use super::{Coordinator, renewer};
@@ -104,6 +104,9 @@ async fn wait_and_acquire(
                 }
                 Err(error) if is_permanent(&error) => return Err(error),
                 Err(error) => {
+                    if matches!(request.label, TokenLabel::Leader(_)) && how.number > 1 {
+                        warn_of_failing_candidate(coordinator, &error);
+                    }
                     if !is_once {
                         warn_of_quarantine(coordinator, &error, now.until(terms.deadline));
                     }
@@ -162,6 +165,21 @@ fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) ->
         return RetryableFailure::Outage(error.quarantine().unwrap_or_default());
     }
     RetryableFailure::CutShort
+}
+
+/// Warns that a leader candidate fails although a quorum of nodes looks healthy, for example because
+/// the replies take longer than the node timeout. A candidate waits indefinitely by default, so its
+/// caller never sees the error.
+fn warn_of_failing_candidate(coordinator: &Coordinator, error: &LockError) {
+    let nodes = &coordinator.nodes;
+    if !error.is_contended()
+        && nodes.settings.quorum.is_met_by(nodes.eligible_nodes())
+        && let Some(votes) = error.votes()
+        && coordinator.candidate_warning.should_log(nodes.now())
+    {
+        let advice = votes.advice().join(" ");
+        warn!(%error, "this candidate's attempts are failing ({error}). {advice}");
+    }
 }
 
 /// Warns that the wait will last until a quarantine ends. Without this warning, a first deployment

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::time::Duration;
 
-use redlock_testing::{ClockStep, Data, LocalCluster};
+use redlock_testing::{Clients, ClockStep, Data, Link, Linked, LocalCluster};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -157,4 +157,34 @@ fn a_candidate_whose_clock_is_wrong_says_so() {
     candidate.tells("this machine's clock is ");
     candidate.tells("the node's clock may be the one that is wrong");
     candidate.end(Signal::TERM, 143);
+}
+
+#[test]
+fn candidate_names_the_leader_that_it_waits_for() {
+    let scene = Scene::new(1);
+    let leader = candidate(&scene, "first");
+    let term = term(&scene, "first-1");
+    let follower = candidate(&scene, "second");
+    follower.tells(&format!(
+        "waiting, because \"first\" leads \"job\" in term {term}"
+    ));
+    assert!(!leader.stderr().contains("waiting"));
+}
+
+/// The bug: the node was connected and eligible, so no outage was reported.
+#[test]
+fn candidate_reports_replies_that_exceed_the_node_timeout() {
+    let scene = Scene::new(1);
+    let distant = Linked::new(LocalCluster::start(1).unwrap(), 1).unwrap();
+    let slow = Link::Slow {
+        latency: Duration::from_millis(150),
+        jitter: Duration::ZERO,
+    };
+    distant.set_link(Clients::All, 0, slow);
+    let url = &distant.urls(0)[0];
+    let candidate = scene.start(&format!(
+        "elect --node {url} --set node_timeout=250ms job -- true"
+    ));
+    candidate.tells("this candidate's attempts are failing");
+    candidate.tells("raise node_timeout");
 }

@@ -8,6 +8,7 @@ use std::future::pending;
 
 use redlock_console::settings::after_help;
 use redlock_console::{Exit, Failure, Report};
+use redlock_quorum::{Election, LeaderState};
 use rustix::process::Signal;
 
 use super::job::{Job, MinimumHold};
@@ -60,9 +61,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             let elected = async {
                 let leadership = tokio::select! {
                     leadership = election.campaign() => leadership?,
-                    // Check for application data during the campaign instead of before it.
+                    // Look for an obstacle during the campaign instead of before it.
                     // Otherwise a node that drops packets would delay the campaign's start.
-                    never = report_blocking_application_data(client, &name) => match never {},
+                    never = report_obstacle(client, &election, &name) => match never {},
                 };
                 conflicting_lists::check_no_conflict(client).await?;
                 Ok::<_, Failure>(leadership)
@@ -98,8 +99,17 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     common.with_client(None, report, work).await
 }
 
-/// Reports once if application data under the lock's key blocks all candidates. Never returns.
-async fn report_blocking_application_data(client: &Client, name: &str) -> Infallible {
+/// Reports once if another candidate leads, or if application data under the lock's key blocks all
+/// candidates. Never returns.
+async fn report_obstacle(client: &Client, election: &Election, name: &str) -> Infallible {
+    if let LeaderState::Leads(leader) = election.leader().await {
+        client.report.notice(format_args!(
+            "waiting, because {:?} leads {name:?} in term {}",
+            leader.value(),
+            leader.term()
+        ));
+        return pending().await;
+    }
     let inspection = client.redlock.inspect(name).await;
     if inspection.is_ok_and(|inspection| inspection.is_other_data()) {
         client.report.notice(format_args!(
