@@ -80,13 +80,13 @@ impl NodeUrl {
     /// Parses a URL. `number` is its 1-based position in the node list. Errors identify the URL by
     /// this number, because its text may contain a password.
     pub(super) fn parse(number: usize, text: &str) -> Result<Self, SettingsError> {
-        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        let (scheme, rest) = split_scheme(text).unwrap_or(("", text));
         let scheme = scheme.to_ascii_lowercase();
         let url = format!("URL number {number}");
         let mut further = rest.split([',', ' ', ';', '\n']).skip(1);
         let has_scheme = |part: &str| {
             let mut schemes = ["redis", "valkey", "unix"].into_iter();
-            schemes.any(|scheme| part.starts_with(scheme)) && part.contains("://")
+            schemes.any(|scheme| part.starts_with(scheme)) && split_scheme(part).is_some()
         };
         if further.any(has_scheme) {
             return Err(url_error(&scheme, url, SEVERAL_URLS_PROBLEM));
@@ -250,6 +250,17 @@ impl NodeUrl {
             Location::Sentinel { .. } => format!("redis{tls}{SENTINEL_SUFFIX}"),
         }
     }
+}
+
+/// Splits a URL into its scheme and the text after `://`. A socket's URL may omit the two slashes,
+/// as in `unix:/path`.
+pub(super) fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = text.split_once(':')?;
+    let is_socket = SOCKET_SCHEMES.contains(&scheme.to_ascii_lowercase().as_str());
+    if is_socket && rest.starts_with('/') && !rest.starts_with("//") {
+        return Some((scheme, rest));
+    }
+    text.split_once("://")
 }
 
 /// What a URL says besides scheme and location. No error quotes the name or the value of a

@@ -22,7 +22,7 @@ pub(super) fn mask_urls_in_error(error: &mut SettingsError) {
 
 /// Masks a valid value for display, if it is a URL with credentials.
 pub(super) fn mask_url_with_password(text: &str) -> String {
-    let (_, rest) = text.split_once("://").unwrap_or_default();
+    let (_, rest) = split_after_scheme(text).unwrap_or_default();
     if rest.contains('@') || rest.contains("pass=") {
         mask_url(text)
     } else {
@@ -30,11 +30,23 @@ pub(super) fn mask_url_with_password(text: &str) -> String {
     }
 }
 
-/// Replaces everything after the first `://`, except for a closing quote.
+/// Replaces everything after the scheme of the first URL, except for a closing quote.
 fn mask_url(text: &str) -> String {
-    let Some((scheme, _)) = text.split_once("://") else {
+    let Some((scheme, _)) = split_after_scheme(text) else {
         return text.to_owned();
     };
     let quote = if scheme.starts_with('"') { "\"" } else { "" };
-    format!("{scheme}://***{quote}")
+    format!("{scheme}***{quote}")
+}
+
+/// Splits `text` after the first `://`, or after the `unix:/` of a socket's short URL.
+fn split_after_scheme(text: &str) -> Option<(&str, &str)> {
+    let lowercase = text.to_ascii_lowercase();
+    lowercase.match_indices(":/").find_map(|(at, _)| {
+        if text[at..].starts_with("://") {
+            return Some(text.split_at(at + "://".len()));
+        }
+        let is_socket = lowercase[..at].ends_with("unix");
+        is_socket.then(|| text.split_at(at + ":/".len()))
+    })
 }

@@ -11,6 +11,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tracing::warn;
 
+use super::node_url::split_scheme;
 use super::nodes::{ConnectOptions, common_setting_name};
 use super::origins::base_setting_name;
 use super::registry::{Setting, VARIABLE_PREFIX};
@@ -606,7 +607,9 @@ impl<'a> RawValue<'a> {
             match urls.last_mut() {
                 // A part without a scheme continues the previous URL: Sentinel hosts are also
                 // separated by commas.
-                Some(url) if !part.contains("://") => *url += &format!(",{part}"),
+                Some(url) if split_scheme(part.trim_start()).is_none() => {
+                    *url += &format!(",{part}")
+                }
                 Some(_) | None => urls.push(part.to_owned()),
             }
         }

@@ -65,3 +65,14 @@ async fn the_protocol_in_the_url_is_the_only_one_that_is_tried() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ipv6_address_in_brackets_connects() {
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        return println!("SKIPPED IPv6: this machine has no address ::1");
+    }
+    let cluster = LocalCluster::builder().nodes(1);
+    let cluster = cluster.directive("bind", "127.0.0.1 ::1").start().unwrap();
+    let redlock = client_of([format!("redis://[::1]:{}", cluster.port(0))]).await;
+    give_back(redlock.lock(KEY).await.unwrap()).await;
+}

@@ -40,6 +40,8 @@ fn a_url_is_shown_with_its_parameters_but_without_its_password() {
             "rediss+sentinel://s:26379/a?protocol=resp3",
         ),
         ("redis+unix:///r.sock", "unix:///r.sock"),
+        ("unix:/r.sock", "unix:///r.sock"),
+        ("Redis+Unix:/r.sock?pass=a://b", "unix:///r.sock?pass=***"),
         (
             "unix:///r.sock?pass=p&user=u&db=1",
             "unix:///r.sock?db=1&user=u&pass=***",
@@ -115,6 +117,9 @@ fn no_error_shows_a_password() {
         "unix:///socket?pass=x&hunter2",
         "unix:///socket&pass=hunter2",
         "/socket?pass=hunter2",
+        "unix:/socket&pass=hunter2",
+        "unix:socket?pass=hunter2",
+        "unix:/a,unix:/b?pass=hunter2",
         "unix:///socket?pass=x#hunter2",
         "unix:///socket?pass=hunter2&db=x",
     ] {
@@ -168,4 +173,23 @@ fn a_password_that_is_not_encoded_is_not_taken_for_an_address() {
             }
         }
     }
+}
+
+#[cfg(all(unix, feature = "config"))]
+#[test]
+fn short_socket_urls_are_split_at_commas() {
+    let list = "unix:/a, redis+unix:/b,valkey+unix:/c";
+    let builder = crate::Redlock::builder().flag("--node", "nodes", list);
+    let settings = builder.settings_or_first_error().unwrap();
+    let names: Vec<_> = settings.nodes.iter().map(|node| &*node.name).collect();
+    assert_eq!(names, ["/a", "/b", "/c"]);
+}
+
+#[cfg(feature = "config")]
+#[test]
+fn short_socket_url_in_another_setting_is_masked() {
+    let builder = crate::Redlock::builder().nodes(["redis://a"]);
+    let builder = builder.flag("--ttl", "ttl", "unix:/a?pass=hunter2");
+    let error = builder.settings_or_first_error().unwrap_err().to_string();
+    assert!(error.contains("unix:/***"), "{error}");
 }
