@@ -6,9 +6,10 @@ use std::time::Duration;
 use redlock_quorum::testing::{ClusterMode, Data, LocalCluster, Reply};
 use redlock_quorum::{NodeFailure, QuarantineCause, Redlock};
 
+use crate::emulation::{Emulated, Profile};
 use crate::support::{
-    FAILOVER, SLACK, eventually, give_back, in_quarantine, leases_of, no_quorum, role, run,
-    servers, try_lock, value, votes_after_failover,
+    FAILOVER, SLACK, client_of, eventually, give_back, in_quarantine, leases_of, no_quorum, role,
+    run, servers, try_lock, value, votes_after_failover,
 };
 
 const KEY: &str = "job";
@@ -172,4 +173,16 @@ async fn keys_that_move_cost_the_vote_even_if_they_come_back() {
     }
     sits_out_a_quarantine(&redlock, QuarantineCause::Restarted).await;
     locks_on(&redlock, &cluster, 1).await;
+}
+
+/// A firewall admits only the first of the two ports of ElastiCache Serverless.
+#[tokio::test(flavor = "multi_thread")]
+async fn error_names_the_closed_port_of_a_second_member() {
+    let mut service = Emulated::start(Profile::reporting("redis_mode:cluster")).await;
+    let port = service.close_replica_port().await;
+    let redlock = client_of([&service.url]).await;
+    let error = no_quorum(try_lock(&redlock, KEY).await).to_string();
+    for part in ["1 of 2 members", &format!("127.0.0.1:{port}: ")] {
+        assert!(error.contains(part), "{part}: {error}");
+    }
 }

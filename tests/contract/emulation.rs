@@ -10,6 +10,7 @@ use std::thread;
 use redlock_quorum::testing::{ClusterMode, LocalCluster};
 use redlock_resp::{Protocol, Reply};
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 
 use crate::support::run;
 
@@ -50,6 +51,8 @@ pub(crate) struct Emulated {
     pub(crate) url: String,
     pub(crate) server: LocalCluster,
     proxy: Arc<Proxy>,
+    /// The task that listens on the port of the second cluster member.
+    replica_listener: JoinHandle<()>,
 }
 
 impl Emulated {
@@ -62,23 +65,31 @@ impl Emulated {
         let server = server.start().unwrap();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
+        let replica = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let proxy = Arc::new(Proxy {
             profile,
             port: address.port(),
+            replica_port: replica.local_addr().unwrap().port(),
             server_port: server.port(0),
             scripts: Mutex::default(),
             errors: Mutex::default(),
         });
-        let accepting = Arc::clone(&proxy);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                let proxy = Arc::clone(&accepting);
-                // An error only means that the connection has ended.
-                thread::spawn(move || proxy.serve(&client.into_std()?));
-            }
-        });
+        tokio::spawn(Arc::clone(&proxy).listen(listener));
+        let replica_listener = tokio::spawn(Arc::clone(&proxy).listen(replica));
         let url = format!("redis://{address}");
-        Self { url, server, proxy }
+        Self {
+            url,
+            server,
+            proxy,
+            replica_listener,
+        }
+    }
+
+    /// Closes the port of the second cluster member, and returns its number.
+    pub(crate) async fn close_replica_port(&mut self) -> u16 {
+        self.replica_listener.abort();
+        (&mut self.replica_listener).await.unwrap_err();
+        self.proxy.replica_port
     }
 
     /// The errors that clients got, except for unknown commands and scripts. They include those of
@@ -106,6 +117,9 @@ impl Emulated {
 struct Proxy {
     profile: Profile,
     port: u16,
+    /// The port of a second cluster member, which is a replica. ElastiCache Serverless lists one on
+    /// port 6380 of its host.
+    replica_port: u16,
     server_port: u16,
     /// The texts of the scripts that clients have sent, by hash.
     scripts: Mutex<HashMap<String, String>>,
@@ -116,6 +130,14 @@ struct Proxy {
 type Pending = (Vec<String>, Option<String>);
 
 impl Proxy {
+    async fn listen(self: Arc<Self>, listener: TcpListener) {
+        while let Ok((client, _)) = listener.accept().await {
+            let proxy = Arc::clone(&self);
+            // An error only means that the connection has ended.
+            thread::spawn(move || proxy.serve(&client.into_std()?));
+        }
+    }
+
     fn serve(&self, client: &TcpStream) -> io::Result<()> {
         let server = &TcpStream::connect((Ipv4Addr::LOCALHOST, self.server_port))?;
         client.set_nonblocking(false)?;
@@ -163,12 +185,13 @@ impl Proxy {
         pending: &mpsc::Receiver<Pending>,
     ) -> io::Result<()> {
         let mut server = BufReader::new(server);
+        let port = client.local_addr()?.port();
         let mut protocol = Protocol::Resp2;
         loop {
             let mut reply = Reply::read(&mut server)?;
             if !matches!(reply, Reply::Push(_)) {
                 let (request, refusal) = pending.recv().map_err(io::Error::other)?;
-                reply = refusal.map_or_else(|| self.alter(&request, reply), Reply::Error);
+                reply = refusal.map_or_else(|| self.alter(port, &request, reply), Reply::Error);
             }
             // The first map is the reply to `HELLO 3`.
             if matches!(reply, Reply::Map(_)) {
@@ -234,7 +257,7 @@ impl Proxy {
         request
     }
 
-    fn alter(&self, request: &[String], reply: Reply) -> Reply {
+    fn alter(&self, port: u16, request: &[String], reply: Reply) -> Reply {
         let words: Vec<_> = request.iter().map(String::as_str).collect();
         match words[..] {
             ["INFO", section] if section.eq_ignore_ascii_case("crdt") => {
@@ -245,13 +268,22 @@ impl Proxy {
                 let integer = |part| Reply::Int(text(part).parse().unwrap());
                 Reply::Array(reply.items().into_iter().map(integer).collect())
             }
-            // Clients connect to the address that a cluster reports.
-            ["CLUSTER", "NODES"] => {
-                let [from, to] = [self.server_port, self.port].map(|port| format!(":{port}@"));
-                Reply::Verbatim(text(&reply).replace(&from, &to))
-            }
+            ["CLUSTER", "NODES"] => self.cluster_nodes(port),
             _ => reply,
         }
+    }
+
+    /// The reply of the member on `port` to `CLUSTER NODES`.
+    fn cluster_nodes(&self, port: u16) -> Reply {
+        let members = [
+            ("aa", self.port, "master - 0 1 0 connected 0-16383"),
+            ("bb", self.replica_port, "slave aa 0 1 0 connected"),
+        ];
+        let lines = members.map(|(id, member_port, state)| {
+            let myself = if member_port == port { "myself," } else { "" };
+            format!("{id} 127.0.0.1:{member_port}@16379 {myself}{state}\n")
+        });
+        Reply::Verbatim(lines.concat())
     }
 }
 
