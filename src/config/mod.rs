@@ -224,12 +224,18 @@ impl RedlockBuilder {
     /// lifetime, such as short-lived tokens from a cloud or a vault. If both are set, the last call
     /// wins.
     ///
-    /// The client calls the provider with the node's name for each new connection. It calls the
-    /// provider for an established connection only to replace credentials that
-    /// [expire](Login::expires_at). The provider's time counts towards `connect_timeout`. An error, a panic or
-    /// a timeout is reported as [`NodeFailure::Credentials`](crate::NodeFailure::Credentials) for
-    /// that node, and the next connection attempt calls the provider again. The provider's errors
-    /// are displayed, so they must not contain passwords.
+    /// The client calls the provider with the node's name, once for each connection attempt. Once
+    /// connected, it calls the provider only to replace credentials that
+    /// [expire](Login::expires_at), or that a cluster member refuses.
+    ///
+    /// A call may take 30 times `connect_timeout`, but the node counts as down after one
+    /// `connect_timeout`. If the previous call was faster than that, a late call is abandoned at that
+    /// point, and its retry gets the longer time.
+    ///
+    /// An error, a panic or a timeout is reported as
+    /// [`NodeFailure::Credentials`](crate::NodeFailure::Credentials) for that node, and the next
+    /// connection attempt calls the provider again. The provider's errors are displayed, so they
+    /// must not contain passwords.
     ///
     /// While synchronous work blocks your runtime, the watchdog thread opens connections of its own
     /// to renew locks. It calls the provider for them too. If the provider needs your blocked
@@ -237,7 +243,7 @@ impl RedlockBuilder {
     ///
     /// # Cancel safety
     ///
-    /// The provider's future is dropped when `connect_timeout` elapses, and when the client is
+    /// The provider's future is dropped when the call times out, and when the client is
     /// dropped. A provider that must not be interrupted should do its work in a separate task.
     ///
     /// # Examples
@@ -272,8 +278,8 @@ impl RedlockBuilder {
         sentinel_password(password: impl Into<String>) => common.sentinel.password = Some(Password::from_text(password));
     }
 
-    /// Like [`credentials`](Self::credentials), for the sentinels: the provider is called for every
-    /// connection to a sentinel, with the name of the node that the sentinel monitors.
+    /// Like [`credentials`](Self::credentials), for the sentinels: the provider is called with the
+    /// name of the node that they monitor. Its result is reused until a sentinel refuses it.
     pub fn sentinel_credentials<F, T, E>(mut self, provider: F) -> Self
     where
         F: Fn(Arc<str>) -> T + Send + Sync + 'static,

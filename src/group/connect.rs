@@ -148,8 +148,7 @@ pub(super) fn build_login_supplier(
         Some(Password::Provided(provider)) => {
             let node = Arc::clone(node);
             let provider = provider.clone();
-            // A provider has no timeout of its own: the timeout of the whole connection attempt
-            // applies.
+            // The caller sets the timeout for a provider.
             let _ = limit;
             return Arc::new(move || {
                 let node = Arc::clone(&node);

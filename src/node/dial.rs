@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join;
 use redis::ProtocolVersion;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{CLUSTER_MODE, MonitoredStream};
 use super::lock_multiplexer::{LockBatching, Multiplexer};
+use super::provider_timeout::{ProviderTimeout, no_credentials_within};
 use super::reconnect::PeerResponse;
 use super::server_facts::not_standalone_failure;
 use super::transport::{Certificate, ClusterMemberAction, OpenedStream, TaggedStream, log_in};
@@ -25,6 +27,7 @@ pub(super) struct Dialer {
     pub(super) config: Arc<NodeContext>,
     /// The step that the latest connection attempt has reached.
     pub(super) step: Mutex<ConnectStep>,
+    pub(super) provider_timeout: ProviderTimeout,
 }
 
 /// The step of a connection attempt: what the attempt is currently waiting for.
@@ -51,7 +54,18 @@ impl Dialer {
         Self {
             config,
             step: Mutex::new(ConnectStep::Credentials),
+            provider_timeout: ProviderTimeout::default(),
         }
+    }
+
+    /// Begins a connection attempt: fetches the credentials for all connections that it will open.
+    pub(super) async fn fetch_credentials(&self) -> Result<Login, NodeFailure> {
+        *self.step.lock() = ConnectStep::Credentials;
+        let connector = &self.config.connector;
+        let both = try_join((self.config.login)(), connector.fetch_own_login());
+        let (login, ()) = self.provider_timeout.run(&self.config, both).await?;
+        connector.handle_node_login(&login);
+        Ok(login)
     }
 
     /// Whether a server has responded to the latest connection attempt.
@@ -70,10 +84,7 @@ impl Dialer {
             return classify_errors::unreachable(PAUSED_TIME_DETAIL);
         }
         let detail = match *self.step.lock() {
-            ConnectStep::Credentials => {
-                let detail = format!("none within {limit:?}");
-                return NodeFailure::Credentials { detail };
-            }
+            ConnectStep::Credentials => return no_credentials_within(limit),
             ConnectStep::Connection => format!("{} {limit:?}", FailureCause::NoConnection),
             ConnectStep::Greeting => {
                 format!("{} {limit:?} of connecting", FailureCause::NoGreeting)

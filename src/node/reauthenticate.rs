@@ -6,8 +6,8 @@
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use super::NodeContext;
 use super::connection::{ReplyShape, Request};
+use super::dial::Dialer;
 use super::lock_multiplexer::Multiplexer;
 use super::transport::login_failure;
 use crate::error::NodeFailure;
@@ -21,13 +21,14 @@ const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Authenticates `connection` again before each expiry of its credentials. Never returns.
 pub(super) async fn reauthenticate_before_expiry(
     connection: &Multiplexer,
-    context: &NodeContext,
+    dialer: &Dialer,
     mut expiry: Option<SystemTime>,
 ) -> Infallible {
+    let context = &dialer.config;
     while let Some(expires_at) = expiry {
         let now = SystemTime::UNIX_EPOCH + Duration::from_micros(context.env.wall_micros());
         tokio::time::sleep(time_until_next_attempt(now, expires_at)).await;
-        match reauthenticate(connection, context).await {
+        match reauthenticate(connection, dialer).await {
             Ok(next) => expiry = next,
             Err(reason) => {
                 log!(warn, node = %context.name, %reason, "cannot replace the expiring credentials");
@@ -51,17 +52,16 @@ fn time_until_next_attempt(now: SystemTime, expiry: SystemTime) -> Duration {
 /// Fetches new credentials, sends them, and returns their expiry.
 async fn reauthenticate(
     connection: &Multiplexer,
-    context: &NodeContext,
+    dialer: &Dialer,
 ) -> Result<Option<SystemTime>, NodeFailure> {
-    let limit = context.connect_timeout;
-    let login = tokio::time::timeout(limit, (context.login)()).await;
-    let login = login.map_err(|_| NodeFailure::Credentials {
-        detail: format!("none within {limit:?}"),
-    })??;
+    let context = &dialer.config;
+    let call = (context.login)();
+    let login = dialer.provider_timeout.run(context, call).await?;
     if let Some(password) = &login.password {
         let auth = Request::new("AUTH", ReplyShape::Okay);
         let auth = auth.arg(login.username.as_deref()).arg(password.reveal());
         connection.request(&auth).await.map_err(login_failure)?;
     }
+    context.connector.handle_node_login(&login);
     Ok(login.expiry)
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use redlock_quorum::testing::LocalCluster;
+use redlock_quorum::testing::{ClusterMode, LocalCluster};
 use redlock_quorum::{Guard, Login, NodeFailure, Redlock, RedlockBuilder};
 
 #[cfg(feature = "tls")]
@@ -224,14 +224,44 @@ async fn a_provider_is_asked_for_every_connection() {
     *password.lock().unwrap() = Ok("three");
     outlives_its_ttl(&redlock, guard).await;
 
-    *password.lock().unwrap() = Ok("slow");
-    set_password(&cluster, "three");
-    is_down(&redlock, failed("none within 3s")).await;
     // A panic must not end the node's task.
     *password.lock().unwrap() = Ok("panic");
+    set_password(&cluster, "three");
     is_down(&redlock, failed("the provider panicked")).await;
     *password.lock().unwrap() = Ok("three");
     all_up(&redlock).await;
+
+    *password.lock().unwrap() = Ok("slow");
+    set_password(&cluster, "three");
+    is_down(&redlock, failed("none within 3s from the provider")).await;
+}
+
+/// The bug: the provider was called again for each member, within the timeout for that member.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_members_share_one_provider_call() {
+    let cluster = LocalCluster::builder().cluster_mode(ClusterMode::Joined { masters: NODES });
+    let cluster = cluster.directive("user", "locks on >one ~* &* +@all");
+    let cluster = cluster.start().unwrap();
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    let provider = move |_| {
+        let is_first = counter.fetch_add(1, Ordering::Relaxed) == 0;
+        let password = if is_first { "one" } else { "two" };
+        async move { Ok::<_, &str>(Login::new(password).username("locks")) }
+    };
+    let builder = leases_of(TTL).nodes([cluster.url(1)]).credentials(provider);
+    let redlock = builder.connect_timeout(SLACK).connect().await.unwrap();
+    assert_eq!(calls.load(Ordering::Relaxed), 1);
+    assert!(redlock.nodes()[0].is_connected());
+
+    // The member that refuses the old password does not serve the locks.
+    everywhere(&cluster, &["ACL", "SETUSER", "locks", "resetpass", ">two"]);
+    kill_connections(&cluster, 2);
+    eventually(SLACK, "the member is polled again", || {
+        let clients = cluster.command(2, &["CLIENT", "LIST"]).unwrap();
+        clients.text().unwrap().contains("user=locks")
+    })
+    .await;
 }
 
 /// The bug: the files for TLS were read only once. Here a new CA issues new certificates for both sides.

@@ -94,6 +94,10 @@ impl Connector for DirectOrCluster {
         }
     }
 
+    fn handle_node_login(&self, login: &Login) {
+        self.cluster.login.set(login.clone());
+    }
+
     fn wait_until_no_longer_master(&self) -> BoxFuture<'_, NodeFailure> {
         self.current_connector().wait_until_no_longer_master()
     }

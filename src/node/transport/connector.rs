@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 
 use crate::error::NodeFailure;
 use crate::node::connection::Stream;
+use crate::types::Login;
 
 /// A newly opened stream, with its TLS certificates.
 pub(crate) struct OpenedStream {
@@ -39,6 +40,15 @@ pub struct Certificate {
 /// Opens byte streams to one node.
 pub(crate) trait Connector: Send + Sync + 'static {
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>>;
+
+    /// Fetches any credentials that the connector needs besides those of the node. Called before
+    /// each connection attempt.
+    fn fetch_own_login(&self) -> BoxFuture<'_, Result<(), NodeFailure>> {
+        std::future::ready(Ok(())).boxed()
+    }
+
+    /// Passes on the node's latest credentials, so that the connector need not fetch them again.
+    fn handle_node_login(&self, _login: &Login) {}
 
     /// Waits until the most recently connected server is no longer confirmed as the node's master,
     /// and returns the reason. Never completes for a node that is defined by its address.

@@ -10,6 +10,7 @@ use futures::future::{self, BoxFuture};
 use super::connector::{Connector, OpenedStream};
 use super::login::{AsyncSupplier, send_auth};
 use super::tcp::{Tcp, Transport};
+use super::voter_login::VoterLogin;
 use crate::error::NodeFailure;
 use crate::node::connection::{Stream, classify_errors};
 use crate::types::Login;
@@ -49,7 +50,7 @@ pub(crate) struct MasterDiscovery<V> {
     pub(super) voters: V,
     voter_connections: Mutex<Vec<Arc<Voter>>>,
     transport: Transport,
-    login: AsyncSupplier<Login>,
+    pub(super) login: VoterLogin,
     /// The timeout for the voters' replies while connecting.
     limit: Duration,
     current_master: Mutex<Option<Server>>,
@@ -119,6 +120,15 @@ impl Voter {
     }
 }
 
+/// What a query does if the voter refuses the credentials.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnRefusal {
+    /// Fail, as in a connection attempt. The next attempt fetches new credentials.
+    Fail,
+    /// Fetch new credentials and retry, so that a rotation does not end the node's connection.
+    RefreshLogin,
+}
+
 /// A voter's `host:port`, and its report or failure.
 type VoterReply = (String, Result<MasterReport, NodeFailure>);
 
@@ -135,7 +145,7 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
             voters,
             voter_connections: Mutex::default(),
             transport,
-            login,
+            login: VoterLogin::new(login),
             limit: limit / 2,
             current_master: Mutex::default(),
         }
@@ -166,42 +176,62 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
             // connect timeout still ends the whole attempt.
             Duration::MAX
         };
-        self.query_voter(&Voter::new(voter), limit).await
+        self.query_voter(&Voter::new(voter), limit, OnRefusal::Fail)
+            .await
     }
 
     async fn query_voter(
         &self,
         voter: &Voter,
         limit: Duration,
+        on_refusal: OnRefusal,
     ) -> Result<MasterReport, NodeFailure> {
-        let answer = tokio::time::timeout(limit, async {
-            let mut kept = voter.stream.lock().await;
-            // Take the stream out during the request, so that it is not reused if the request is
-            // cancelled midway.
-            if let Some(mut stream) = kept.take() {
-                let answer = self.voters.ask(&mut stream, &voter.server).await;
-                // A new connection also helps if the credentials of this one have expired.
-                let is_broken = matches!(
-                    answer,
-                    Err(NodeFailure::Unreachable { .. } | NodeFailure::Authentication { .. })
-                );
-                if !is_broken {
-                    *kept = Some(stream);
-                    return answer;
-                }
+        let mut timeout_failure = NodeFailure::NoAnswer { after: limit };
+        let query = async {
+            let reply = self.send_query(voter).await;
+            if !matches!(reply, Err(NodeFailure::Authentication { .. })) {
+                return reply;
             }
-            // Connect first, because getting the credentials may cost a request to a secrets
-            // manager.
-            let mut stream = self.tcp_connector(&voter.server).connect().await?.stream;
-            let login = (self.login)().await?;
-            send_auth(&mut stream, &login).await?;
+            self.login.handle_refused();
+            if on_refusal == OnRefusal::Fail {
+                return reply;
+            }
+            timeout_failure = NodeFailure::Credentials {
+                detail: format!("the refused ones were not replaced within {limit:?}"),
+            };
+            self.login.refresh_if_stale().await?;
+            self.send_query(voter).await
+        };
+        let reply = tokio::time::timeout(limit, query).await;
+        reply.unwrap_or(Err(timeout_failure))
+    }
+
+    /// Queries a voter over its open connection, or else over a new one.
+    async fn send_query(&self, voter: &Voter) -> Result<MasterReport, NodeFailure> {
+        let mut kept = voter.stream.lock().await;
+        // Take the stream out during the request, so that it is not reused if the request is
+        // cancelled midway.
+        if let Some(mut stream) = kept.take() {
             let answer = self.voters.ask(&mut stream, &voter.server).await;
-            *kept = Some(stream);
-            answer
-        });
+            // A new connection also helps if the credentials of this one have expired.
+            let is_broken = matches!(
+                answer,
+                Err(NodeFailure::Unreachable { .. } | NodeFailure::Authentication { .. })
+            );
+            if !is_broken {
+                *kept = Some(stream);
+                return answer;
+            }
+        }
+        let mut stream = self.tcp_connector(&voter.server).connect().await?.stream;
+        send_auth(&mut stream, &self.login.get()).await?;
+        let answer = self.voters.ask(&mut stream, &voter.server).await;
+        *kept = Some(stream);
+        // A provider may name another user by now.
+        if let Err(NodeFailure::Permission { .. }) = answer {
+            self.login.handle_refused();
+        }
         answer
-            .await
-            .unwrap_or(Err(NodeFailure::NoAnswer { after: limit }))
     }
 
     fn tcp_connector(&self, server: &Server) -> Tcp {
@@ -215,12 +245,16 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
     }
 
     /// Queries all voters, and returns the master that a majority names.
-    async fn discover_master(&self, limit: Duration) -> Result<Server, NodeFailure> {
+    async fn discover_master(
+        &self,
+        limit: Duration,
+        on_refusal: OnRefusal,
+    ) -> Result<Server, NodeFailure> {
         let watched = self.voter_connections.lock().clone();
         let answers = watched.iter().map(|voter| async move {
             (
                 voter.server.to_string(),
-                self.query_voter(voter, limit).await,
+                self.query_voter(voter, limit, on_refusal).await,
             )
         });
         let answers = future::join_all(answers).await;
@@ -242,7 +276,7 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
 impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         Box::pin(async {
-            let master = self.discover_master(self.limit).await?;
+            let master = self.discover_master(self.limit, OnRefusal::Fail).await?;
             let tcp = self.tcp_connector(&master);
             *self.current_master.lock() = Some(master.clone());
             tcp.connect().await.map_err(|failure| {
@@ -258,11 +292,18 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
         })
     }
 
+    fn fetch_own_login(&self) -> BoxFuture<'_, Result<(), NodeFailure>> {
+        Box::pin(self.login.refresh_if_stale())
+    }
+
     fn wait_until_no_longer_master(&self) -> BoxFuture<'_, NodeFailure> {
         Box::pin(async {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                match self.discover_master(CHECK_TIMEOUT).await {
+                match self
+                    .discover_master(CHECK_TIMEOUT, OnRefusal::RefreshLogin)
+                    .await
+                {
                     Err(failure) => return failure,
                     Ok(now)
                         if self

@@ -16,6 +16,7 @@ mod tcp;
 mod tls;
 #[cfg(unix)]
 mod unix_socket;
+mod voter_login;
 
 pub(crate) use cluster::DirectOrCluster;
 pub use connector::Certificate;

@@ -1,5 +1,6 @@
 //! Scenarios in which connections are closed, or hang during the handshake.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -7,7 +8,7 @@ use tokio::time::sleep;
 
 use super::fleet_scenarios::{Fleet, NODES};
 use crate::types::Env as _;
-use crate::{Login, Redlock};
+use crate::{Drained, Login, Redlock};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Longer than the quarantine of new nodes.
@@ -108,4 +109,65 @@ async fn expiring_credentials_are_replaced_in_time_although_the_provider_fails()
     sleep(HOUR * 3 / 2).await;
     assert!(guard.is_valid());
     assert_eq!(*calls.lock().unwrap(), [0, 30, 45, 52, 56, 58, 88]);
+}
+
+/// Connects to one node with a provider whose call number `n` takes `delay(n)`. Returns the client
+/// and the number of calls.
+async fn connect_with_provider(
+    fleet: &Fleet,
+    delay: impl Fn(usize) -> Duration + Send + Sync + 'static,
+) -> (Redlock, Arc<AtomicUsize>) {
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    let provider = move |_| {
+        let delay = delay(counter.fetch_add(1, Ordering::Relaxed));
+        async move {
+            sleep(delay).await;
+            Ok::<_, String>(Login::without_expiry(None, None))
+        }
+    };
+    let one = Redlock::builder().nodes(["redis://n0"]);
+    let redlock = fleet.connect_with(0, one.credentials(provider)).await;
+    (redlock, calls)
+}
+
+/// The bug: each attempt dropped the provider's future after `connect_timeout`, or blamed the
+/// network for the time that the provider had used.
+#[tokio::test(start_paused = true)]
+async fn slow_provider_is_called_once_and_named_in_errors() {
+    for delay in [995, 1500, 20_000].map(Duration::from_millis) {
+        let fleet = Fleet::new();
+        let (redlock, calls) = connect_with_provider(&fleet, move |_| delay).await;
+        let failure = redlock.nodes()[0].failure().unwrap().to_string();
+        assert!(failure.contains("the provider"), "{delay:?}: {failure}");
+        redlock.ready(delay + READY_TIMEOUT).await.unwrap();
+        assert_eq!(calls.load(Ordering::Relaxed), 1, "{delay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_provider_delays_no_call_of_the_client() {
+    let fleet = Fleet::new();
+    let began = fleet.time.now();
+    let (redlock, _) = connect_with_provider(&fleet, |_| Duration::MAX).await;
+    redlock.try_lock("job").await.unwrap_err();
+    assert_eq!(redlock.drain(READY_TIMEOUT).await, Drained::InTime);
+    redlock.shutdown().await;
+    assert!(fleet.time.now() - began < SECOND * 2);
+}
+
+/// The first call hangs, and so does the call for the reconnect of a holder.
+#[tokio::test(start_paused = true)]
+async fn hung_provider_call_is_retried_before_a_lock_expires() {
+    let fleet = Fleet::new();
+    let delay = |call| [Duration::MAX, Duration::ZERO][call % 2];
+    let (redlock, calls) = connect_with_provider(&fleet, delay).await;
+    redlock.ready(READY_TIMEOUT * 2).await.unwrap();
+    let guard = redlock.lock("job").await.unwrap();
+    fleet.network.servers()[0].drop_connections();
+    sleep(SECOND * 2).await;
+    assert!(redlock.nodes()[0].is_connected());
+    sleep(SECOND * 20).await;
+    assert!(guard.is_valid());
+    assert_eq!(calls.load(Ordering::Relaxed), 4);
 }
