@@ -200,7 +200,8 @@ impl NodeFailure {
             Self::Tls { cause, .. } => cause.advice(),
             Self::Sentinel { .. } => {
                 "Check that the node's sentinels are running, and that `SENTINEL MASTERS` lists \
-                 the service name from the node's URL."
+                 the service name from the node's URL. If they refuse the login, set \
+                 sentinel_password."
             }
             Self::Cluster { .. } => {
                 "Check that the cluster's members are running, and that this machine can reach \

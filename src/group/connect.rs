@@ -98,19 +98,14 @@ impl Network for TcpNetwork {
             Location::Socket(_) => unreachable!("the URL parser refuses sockets on this platform"),
             Location::Sentinel { sentinels, service } => {
                 let login = build_login_supplier(&node.name, &node.sentinel, limit);
-                let majority = MasterDiscovery::new(
-                    Sentinels {
-                        service: service.clone(),
-                    },
-                    transport,
-                    login,
-                    limit,
-                );
-                let sentinels = sentinels.iter();
-                let servers = sentinels
-                    .map(|address| Server::from_address(address.host.clone(), address.port));
-                majority.set_voters(&servers.collect::<Vec<_>>());
-                Arc::new(majority)
+                let listed: Vec<_> = sentinels
+                    .iter()
+                    .map(|address| Server::from_address(address.host.clone(), address.port))
+                    .collect();
+                let voters = Sentinels::new(service.clone(), listed.clone());
+                let discovery = MasterDiscovery::new(voters, transport, login, limit);
+                discovery.set_voters(&listed);
+                Arc::new(discovery)
             }
         }
     }

@@ -10,8 +10,8 @@ use redlock_quorum::{Login, NodeFailure, NodeOptions, QuarantineCause, Redlock, 
 use tempfile::TempDir;
 
 use crate::support::{
-    FAILOVER, SLACK, client, client_of, eventually, everywhere, failures, give_back, in_quarantine,
-    leases_of, no_quorum, node_down, node_up, now, quarantine, role, run, try_lock, value,
+    FAILOVER, SLACK, client, eventually, everywhere, failures, give_back, in_quarantine, leases_of,
+    no_quorum, node_down, node_up, now, quarantine, role, run, try_lock, value,
     votes_after_failover,
 };
 
@@ -86,6 +86,12 @@ impl Service {
     fn url(&self) -> String {
         let hosts = [0, 1, 2].map(|node| format!("127.0.0.1:{}", self.sentinels.port(node)));
         format!("redis+sentinel://{}/locks-a", hosts.join(","))
+    }
+
+    /// A URL with only the first sentinel, under another name than the other sentinels report.
+    fn url_of_one(&self) -> String {
+        let port = self.sentinels.port(0);
+        format!("redis+sentinel://localhost:{port}/locks-a")
     }
 
     /// A client of the service and of the two other masters, which needs all three nodes.
@@ -243,12 +249,6 @@ async fn a_majority_of_the_sentinels_has_to_answer() {
     let redlock = service.client().connect().await.unwrap();
     votes_after_failover(&redlock).await;
     service.is_watched().await;
-    let port = service.sentinels.port(0);
-    let names_one = client_of([format!("redis+sentinel://127.0.0.1:{port}/locks-a")]).await;
-    let error = no_quorum(try_lock(&names_one, KEY).await).to_string();
-    let advice = "the URL lists only 1 of 3 sentinels; list all";
-    assert!(error.contains(advice), "{error}");
-
     service.sentinels.kill(0).unwrap();
     // The sentinels are asked once a second, and two of three are enough.
     let killed = now();
@@ -320,6 +320,12 @@ async fn what_sentinels_refuse_is_told() {
             error.contains("sentinels: 0 of 3 know") && error.contains(text),
             "{text}: {error}"
         );
+        let is_login_refused = text == "authentication failed";
+        assert_eq!(
+            error.contains("sentinel_password"),
+            is_login_refused,
+            "{error}"
+        );
     }
     let right = options().sentinel_password("for-sentinels");
     let redlock = builder().nodes([right]).connect().await.unwrap();
@@ -368,4 +374,88 @@ async fn a_new_password_of_the_sentinels_is_asked_for() {
     eventually(SLACK, "they are asked again", || (0..3).all(asked)).await;
     node_up(&redlock, 0).await;
     locks_on(&redlock, &service.servers, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlisted_sentinels_are_discovered_and_counted_once() {
+    let rule = "asker on >one -@all +sentinel|master +sentinel|myid +sentinel|sentinels";
+    let service = Service::with(two(), |sentinels| sentinels.directive("user", rule));
+    service.is_watched().await;
+    let client = builder().nodes([service.url_of_one()]);
+    let client = client.sentinel_username("asker").sentinel_password("one");
+    let redlock = client.connect().await.unwrap();
+    assert!(redlock.nodes()[0].is_connected(), "{:?}", redlock.nodes());
+    votes_after_failover(&redlock).await;
+    locks_on(&redlock, &service.servers, 0).await;
+
+    // The remaining sentinel replies at two addresses.
+    service.sentinels.kill(1).unwrap();
+    service.sentinels.kill(2).unwrap();
+    eventually(SLACK, "one sentinel is no majority", || {
+        let failure = redlock.nodes()[0].failure().map(NodeFailure::to_string);
+        failure.is_some_and(|failure| failure.contains("1 of 3 know the service"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discovered_sentinels_report_a_failover_without_the_listed_one() {
+    let service = Service::start();
+    service.is_watched().await;
+    let client = builder().nodes([service.url_of_one()]);
+    let redlock = client.connect().await.unwrap();
+    assert!(redlock.nodes()[0].is_connected(), "{:?}", redlock.nodes());
+    votes_after_failover(&redlock).await;
+    service.sentinels.kill(0).unwrap();
+    service.servers.kill(0).unwrap();
+    service.becomes(1, "master").await;
+    out_of_quarantine(&redlock).await;
+    locks_on(&redlock, &service.servers, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forbidden_discovery_affects_only_urls_with_too_few_sentinels() {
+    let rule = "asker on >one -@all +sentinel|master";
+    let service = Service::with(two(), |sentinels| sentinels.directive("user", rule));
+    service.is_watched().await;
+    let client = builder()
+        .sentinel_username("asker")
+        .sentinel_password("one");
+    let lists_all = client.clone().nodes([service.url()]);
+    let lists_all = lists_all.connect().await.unwrap();
+    assert!(lists_all.nodes()[0].is_connected());
+    let refusals = service.sentinels.command(0, &["ACL", "LOG"]).unwrap();
+    assert_eq!(refusals, Reply::Array(Vec::new()));
+
+    let lists_one = client.nodes([service.url_of_one()]);
+    let lists_one = lists_one.connect().await.unwrap();
+    let error = no_quorum(try_lock(&lists_one, KEY).await).to_string();
+    for part in [
+        "the URL lists only 1 of 3 sentinels; list all",
+        "+sentinel|sentinels",
+    ] {
+        assert!(error.contains(part), "{part}: {error}");
+    }
+}
+
+/// The bug: the provider was called for each sentinel, within half of `connect_timeout`.
+#[tokio::test(flavor = "multi_thread")]
+async fn sentinel_provider_may_exceed_the_connect_timeout() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let rule = "asker on >one -@all +sentinel|master";
+    let service = Service::with(two(), |sentinels| sentinels.directive("user", rule));
+    let provider = |_| async {
+        tokio::time::sleep(TIMEOUT * 2).await;
+        Ok::<_, &str>(Login::new("one").username("asker"))
+    };
+    let client = builder().nodes([service.url()]).connect_timeout(TIMEOUT);
+    let redlock = client
+        .sentinel_credentials(provider)
+        .connect()
+        .await
+        .unwrap();
+    eventually(SLACK, "the master is connected", || {
+        redlock.nodes()[0].is_connected()
+    })
+    .await;
 }

@@ -15,7 +15,8 @@ use super::connector::{ClusterMemberAction, Connector, OpenedStream};
 use super::hash_tag::SLOT;
 use super::login::{AsyncSupplier, send_request};
 use super::master_discovery::{
-    DiscoveryProtocol, MasterDiscovery, MasterReport, Server, VoterTally,
+    DiscoveryProtocol, MasterDiscovery, MasterReport, RoundOutcome, Server, VoterReply, VoterTally,
+    majority_master,
 };
 use super::tcp::{Tcp, Transport};
 use crate::error::NodeFailure;
@@ -173,6 +174,18 @@ impl DiscoveryProtocol for ClusterMembers {
         Ok(report)
     }
 
+    fn conclude(&self, replies: Vec<VoterReply>) -> RoundOutcome {
+        let master = majority_master(self, &replies, replies.len());
+        // Adopt the longest member list that a voter reported. New members are queried only in the
+        // next round, but already count towards the total from which the majority is computed.
+        let reports = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+        let voters = match reports.max_by_key(|report| report.members.len()) {
+            Some(report) => report.members.clone(),
+            None => replies.into_iter().map(|(voter, _)| voter).collect(),
+        };
+        RoundOutcome { master, voters }
+    }
+
     fn disagreement(
         &self,
         VoterTally {
@@ -283,6 +296,7 @@ impl ClusterMembers {
             master: master.server.clone(),
             epoch: master.epoch,
             voters: lines.len(),
+            run_id: None,
             members: lines.iter().map(|line| line.server.clone()).collect(),
         })
     }

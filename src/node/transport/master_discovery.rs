@@ -33,6 +33,9 @@ pub(crate) trait DiscoveryProtocol: Send + Sync + 'static {
         voter: &Server,
     ) -> impl Future<Output = Result<MasterReport, NodeFailure>> + Send;
 
+    /// Evaluates the replies of one round.
+    fn conclude(&self, replies: Vec<VoterReply>) -> RoundOutcome;
+
     /// Explains, for a failure message, why no majority agrees on a master.
     fn disagreement(&self, counts: &VoterTally) -> String;
 
@@ -92,8 +95,17 @@ pub(crate) struct MasterReport {
     pub(super) epoch: u64,
     /// The number of voters that the reporting voter knows, including itself.
     pub(super) voters: usize,
-    /// The voters that the reporting voter knows. Empty for Sentinels, which the URL lists.
+    /// The voters that the reporting voter knows. Empty if the URL lists enough Sentinels.
     pub(super) members: Vec<Server>,
+    /// The run id of the reporting Sentinel. Read only if the URL lists too few Sentinels.
+    pub(super) run_id: Option<String>,
+}
+
+/// The result of querying all voters once.
+pub(crate) struct RoundOutcome {
+    pub(super) master: Result<Server, NodeFailure>,
+    /// The voters to query in the next round.
+    pub(super) voters: Vec<Server>,
 }
 
 /// The voter counts of a discovery round, for failure messages. Of `all` voters, `asked` were
@@ -103,6 +115,8 @@ pub(crate) struct VoterTally {
     pub(super) knowing: usize,
     pub(super) all: usize,
     pub(super) majority: usize,
+    /// The number of voters that refused the login.
+    pub(super) refusing: usize,
 }
 
 /// A voter, and the connection to it if one is open.
@@ -129,8 +143,8 @@ enum OnRefusal {
     RefreshLogin,
 }
 
-/// A voter's `host:port`, and its report or failure.
-type VoterReply = (String, Result<MasterReport, NodeFailure>);
+/// A voter, and its report or failure.
+pub(super) type VoterReply = (Server, Result<MasterReport, NodeFailure>);
 
 impl<V: DiscoveryProtocol> MasterDiscovery<V> {
     /// Creates a connector that has no voters yet. `limit` is the connect timeout, of which the
@@ -164,7 +178,11 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
     }
 
     pub(super) fn has_voters(&self) -> bool {
-        !self.voter_connections.lock().is_empty()
+        self.voter_count() > 0
+    }
+
+    fn voter_count(&self) -> usize {
+        self.voter_connections.lock().len()
     }
 
     /// Queries a single voter over a temporary connection.
@@ -253,30 +271,25 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
         let watched = self.voter_connections.lock().clone();
         let answers = watched.iter().map(|voter| async move {
             (
-                voter.server.to_string(),
+                voter.server.clone(),
                 self.query_voter(voter, limit, on_refusal).await,
             )
         });
-        let answers = future::join_all(answers).await;
-        // Adopt the longest member list that a voter reported. New members are queried only in the
-        // next round, but already count towards the total from which the majority is computed.
-        let reports = answers
-            .iter()
-            .filter_map(|(_, answer)| answer.as_ref().ok());
-        if let Some(MasterReport { members, .. }) =
-            reports.max_by_key(|report| report.members.len())
-            && !members.is_empty()
-        {
-            self.set_voters(members);
-        }
-        majority_master(&self.voters, &answers)
+        let outcome = self.voters.conclude(future::join_all(answers).await);
+        self.set_voters(&outcome.voters);
+        outcome.master
     }
 }
 
 impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         Box::pin(async {
-            let master = self.discover_master(self.limit, OnRefusal::Fail).await?;
+            let known = self.voter_count();
+            let mut master = self.discover_master(self.limit, OnRefusal::Fail).await;
+            if master.is_err() && self.voter_count() > known {
+                master = self.discover_master(self.limit, OnRefusal::Fail).await;
+            }
+            let master = master?;
             let tcp = self.tcp_connector(&master);
             *self.current_master.lock() = Some(master.clone());
             tcp.connect().await.map_err(|failure| {
@@ -327,13 +340,15 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
 }
 
 /// Returns the master of the latest epoch, if a majority of all voters names that master. Voters
-/// that were not queried count as not having replied.
+/// that were not queried count as not having replied. The number of all voters is the highest that
+/// a voter reports, and at least `total_min`.
 ///
 /// Requiring the latest epoch guards against voters that have restarted without their configuration
 /// files: they name the original master until they learn of the current one.
 pub(super) fn majority_master(
     voters: &impl DiscoveryProtocol,
     answers: &[VoterReply],
+    total_min: usize,
 ) -> Result<Server, NodeFailure> {
     let reports: Vec<&MasterReport> = answers
         .iter()
@@ -342,7 +357,7 @@ pub(super) fn majority_master(
     let asked = answers.len();
     let knowing = reports.len();
     let all = reports.iter().map(|report| report.voters);
-    let all = all.fold(asked, usize::max);
+    let all = all.fold(total_min.max(knowing), usize::max);
     let majority = all / 2 + 1;
 
     let latest = reports.iter().map(|report| report.epoch).max();
@@ -364,6 +379,10 @@ pub(super) fn majority_master(
         return Ok(master.clone());
     }
 
+    let refusing = answers
+        .iter()
+        .filter(|(_, answer)| matches!(answer, Err(NodeFailure::Authentication { .. })))
+        .count();
     let answers = answers.iter().map(|(voter, answer)| match answer {
         Ok(MasterReport { master, epoch, .. }) => format!("{voter}: {master} in epoch {epoch}"),
         Err(failure) => format!("{voter}: {failure}"),
@@ -374,6 +393,7 @@ pub(super) fn majority_master(
         knowing,
         all,
         majority,
+        refusing,
     });
     Err(voters.failure(format!("{problem} ({answers})")))
 }

@@ -11,6 +11,7 @@ mod hash_tag;
 mod login;
 mod master_discovery;
 mod sentinel;
+mod sentinel_roster;
 mod tcp;
 #[cfg(feature = "tls")]
 mod tls;

@@ -7,9 +7,13 @@ use std::str::FromStr;
 use redis::{RedisError, Value};
 
 use super::login::send_request;
-use super::master_discovery::{DiscoveryProtocol, MasterReport, Server, VoterTally};
+use super::master_discovery::{
+    DiscoveryProtocol, MasterReport, RoundOutcome, Server, VoterReply, VoterTally,
+};
+use super::sentinel_roster::SentinelRoster;
 use crate::error::NodeFailure;
 use crate::node::connection::{self, Stream, classify_errors};
+use crate::types::sync::Mutex;
 
 /// The values of `failover-state` before a replica is promoted. In these states, the Sentinel that
 /// leads the failover reports the old master with the old epoch. In later states, `SENTINEL MASTER`
@@ -23,7 +27,8 @@ const STATES_BEFORE_PROMOTION: [&str; 4] = [
 
 /// The Sentinels that monitor a service, as voters in master discovery.
 pub(crate) struct Sentinels {
-    pub(crate) service: String,
+    service: String,
+    roster: Mutex<SentinelRoster>,
 }
 
 /// The parsed reply to `SENTINEL MASTER`.
@@ -38,7 +43,81 @@ impl DiscoveryProtocol for Sentinels {
     async fn ask(
         &self,
         stream: &mut Box<dyn Stream>,
-        _: &Server,
+        voter: &Server,
+    ) -> Result<MasterReport, NodeFailure> {
+        let mut report = self.query_master(stream).await?;
+        if self.roster.lock().needs_discovery(&report) {
+            self.query_id_and_peers(stream, &mut report).await?;
+        }
+        // The address of a removed Sentinel may now belong to another deployment.
+        if !self.roster.lock().is_listed(voter) && report.run_id.as_ref() != Some(&voter.id) {
+            return Err(classify_errors::unexpected(
+                "`SENTINEL MYID` does not confirm the run id that its peers report",
+            ));
+        }
+        Ok(report)
+    }
+
+    fn conclude(&self, replies: Vec<VoterReply>) -> RoundOutcome {
+        self.roster.lock().conclude(self, replies)
+    }
+
+    fn disagreement(&self, counts: &VoterTally) -> String {
+        let VoterTally {
+            asked,
+            knowing,
+            all,
+            majority,
+            refusing,
+        } = counts;
+        let service = &self.service;
+        if *refusing > 0 && knowing < majority {
+            format!(
+                "{knowing} of {all} know the service {service:?}, and {refusing} refused the login; \
+                 check sentinel_password and sentinel_username, because the URL's credentials are \
+                 only for the master"
+            )
+        } else if asked < majority {
+            format!(
+                "the URL lists only {asked} of {all} sentinels; list all of them, or allow their \
+                 discovery with +sentinel|myid and +sentinel|sentinels, and remove those that no \
+                 longer exist with `SENTINEL RESET`"
+            )
+        } else if asked < all {
+            format!(
+                "the URL lists only {asked} of {all} sentinels; list all of them, and remove \
+                 those that no longer exist with `SENTINEL RESET`"
+            )
+        } else if knowing < majority {
+            format!(
+                "{knowing} of {all} know the service {service:?}, but {majority} are needed; a \
+                 removed sentinel counts until `SENTINEL RESET`"
+            )
+        } else {
+            format!(
+                "the sentinels disagree on the master of {service:?}, as during a failover; \
+                 {majority} of {all} must agree"
+            )
+        }
+    }
+
+    fn failure(&self, detail: String) -> NodeFailure {
+        NodeFailure::Sentinel { detail }
+    }
+}
+
+impl Sentinels {
+    /// Creates the voters for `service`. `listed` are the addresses in the URL.
+    pub(crate) fn new(service: String, listed: Vec<Server>) -> Self {
+        Self {
+            service,
+            roster: Mutex::new(SentinelRoster::new(listed)),
+        }
+    }
+
+    async fn query_master(
+        &self,
+        stream: &mut Box<dyn Stream>,
     ) -> Result<MasterReport, NodeFailure> {
         let reply = self.send_subcommand(stream, "MASTER").await;
         let reply = reply.map_err(classify_errors::from_first_command_error)?;
@@ -56,35 +135,25 @@ impl DiscoveryProtocol for Sentinels {
         }
     }
 
-    fn disagreement(&self, counts: &VoterTally) -> String {
-        let VoterTally {
-            asked,
-            knowing,
-            all,
-            majority,
-        } = counts;
-        let service = &self.service;
-        if asked < all {
-            format!(
-                "the URL lists only {asked} of {all} sentinels; list all of them, and remove \
-                 those that no longer exist with `SENTINEL RESET`"
-            )
-        } else if knowing < majority {
-            format!("{knowing} of {all} know the service {service:?}, but {majority} are needed")
-        } else {
-            format!(
-                "the sentinels disagree on the master of {service:?}, as during a failover; \
-                 {majority} of {all} must agree"
-            )
+    /// Adds the Sentinel's run id and peers to its report, as far as it permits these commands.
+    async fn query_id_and_peers(
+        &self,
+        stream: &mut Box<dyn Stream>,
+        report: &mut MasterReport,
+    ) -> Result<(), NodeFailure> {
+        let run_id = send_request(stream, redis::cmd("SENTINEL").arg("MYID")).await;
+        let Some(run_id) = unless_refused(run_id)? else {
+            return Ok(());
+        };
+        report.run_id = Some(connection::parse("SENTINEL MYID", &run_id)?);
+        if let Some(peers) = unless_refused(self.send_subcommand(stream, "SENTINELS").await)? {
+            let peers: Vec<HashMap<String, String>> =
+                connection::parse("SENTINEL SENTINELS", &peers)?;
+            report.members = peers.iter().filter_map(parse_peer).collect();
         }
+        Ok(())
     }
 
-    fn failure(&self, detail: String) -> NodeFailure {
-        NodeFailure::Sentinel { detail }
-    }
-}
-
-impl Sentinels {
     async fn send_subcommand(
         &self,
         stream: &mut Box<dyn Stream>,
@@ -96,6 +165,25 @@ impl Sentinels {
         )
         .await
     }
+}
+
+/// Returns `None` for an error reply, and fails only if the connection has failed.
+fn unless_refused(reply: Result<Value, RedisError>) -> Result<Option<Value>, NodeFailure> {
+    match reply {
+        Ok(reply) => Ok(Some(reply)),
+        Err(error) if error.code().is_some() => Ok(None),
+        Err(error) => Err(classify_errors::from_connect_error(error)),
+    }
+}
+
+/// Parses one entry of the reply to `SENTINEL SENTINELS`.
+fn parse_peer(fields: &HashMap<String, String>) -> Option<Server> {
+    Some(Server {
+        id: parse_field(fields, "runid")?,
+        host: parse_field(fields, "ip")?,
+        port: parse_field(fields, "port")?,
+        certified_as: None,
+    })
 }
 
 /// Parses the reply to `SENTINEL MASTER`: names and values alternate.
@@ -114,6 +202,7 @@ fn parse(reply: &Value) -> Result<MasterReply, NodeFailure> {
         epoch,
         voters: usize::from(others) + 1,
         members: Vec::new(),
+        run_id: None,
     };
     // The field exists only during a failover, and only on the Sentinel that leads it.
     Ok(match fields.get("failover-state") {

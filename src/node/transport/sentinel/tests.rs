@@ -1,6 +1,5 @@
 use std::time::Duration;
 
-use super::super::master_discovery::majority_master;
 use super::*;
 
 fn report(host: &str, epoch: u64, voters: usize) -> MasterReport {
@@ -9,6 +8,7 @@ fn report(host: &str, epoch: u64, voters: usize) -> MasterReport {
         epoch,
         voters,
         members: Vec::new(),
+        run_id: None,
     }
 }
 
@@ -17,16 +17,16 @@ fn ask(answers: impl IntoIterator<Item = Option<MasterReport>>) -> Result<String
         after: Duration::from_millis(500),
     };
     let answer = |(number, report): (usize, Option<MasterReport>)| {
-        (format!("s{number}"), report.ok_or_else(|| silent.clone()))
+        (
+            Server::from_address(format!("s{number}"), 26379),
+            report.ok_or_else(|| silent.clone()),
+        )
     };
     let answers: Vec<_> = answers.into_iter().enumerate().map(answer).collect();
-    let master = majority_master(
-        &Sentinels {
-            service: "locks".into(),
-        },
-        &answers,
-    );
-    master
+    let listed = answers.iter().map(|(voter, _)| voter.clone()).collect();
+    let outcome = Sentinels::new("locks".into(), listed).conclude(answers);
+    outcome
+        .master
         .map(|master| master.host)
         .map_err(|failure| failure.to_string())
 }
