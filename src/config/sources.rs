@@ -608,7 +608,7 @@ impl<'a> RawValue<'a> {
                 // A part without a scheme continues the previous URL: Sentinel hosts are also
                 // separated by commas.
                 Some(url) if split_scheme(part.trim_start()).is_none() => {
-                    *url += &format!(",{part}")
+                    *url += &format!(",{part}");
                 }
                 Some(_) | None => urls.push(part.to_owned()),
             }
