@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::protocol::{
     Action, ClockJumps, ClockReading, ConnectionId, Effects, EligibilitySettings, EligibilityState,
-    Event, ProcessId, Snapshot,
+    Event, ProcessId, RecordTag, Snapshot,
 };
 use crate::types::sync::{AtomicU64, Mutex};
 use crate::types::{Moment, NodeId, Watched, log};
@@ -130,6 +130,11 @@ impl EligibilityTracker {
     pub(crate) fn handle_clock_reading(&self, node: NodeId, reading: ClockReading) {
         let effects = self.update(|state| state.handle_clock_reading(node, reading));
         self.log_warnings(node, effects);
+    }
+
+    /// Handles a grant of `node` that came without the record `lost`.
+    pub(crate) fn handle_record_lost(&self, node: NodeId, lost: RecordTag) {
+        let _without_warnings = self.update(|state| state.handle_record_lost(node, lost));
     }
 
     /// Triggers an observation of all nodes.

@@ -284,10 +284,8 @@ impl Batching for LockBatching {
     fn decode(&mut self, buffer: &mut ReadBuffer) -> RedisResult<()> {
         self.received = self.client.handle_read();
         loop {
-            if self.batcher.is_time_reply_at(self.replies.len())
-                && let Some(time) = buffer.next_time_reply()
-            {
-                self.replies.push(time);
+            if let Some(reply) = self.batcher.decode_evidence(self.replies.len(), buffer) {
+                self.replies.push(reply);
                 continue;
             }
             match buffer.next_reply()? {

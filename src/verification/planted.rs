@@ -35,6 +35,8 @@ pub(crate) enum Fault {
     StaleCounted,
     /// A node that may have lost its locks votes without a quarantine.
     NoQuarantine,
+    /// A grant counts although the node has lost its record since the last observation.
+    RecordNotChecked,
     /// A server that no client has observed is assumed to be intact for its whole uptime. This bug
     /// includes `StrangerBelieved`, because the check for a replaced server would otherwise hide
     /// it.
@@ -112,7 +114,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -126,6 +128,7 @@ impl Fault {
         Self::StaleClaim,
         Self::RevivedKey,
         Self::NoQuarantine,
+        Self::RecordNotChecked,
         Self::UptimeBelieved,
         Self::MaxTtlReadOnce,
         Self::RestartBelieved,

@@ -20,6 +20,7 @@ const TTL_MS: u64 = TTL.as_secs() * 1000;
 /// server, and so another cost.
 const FENCES: &str = "redlock-quorum:fences";
 const FLOOR: &str = "redlock-quorum:floor";
+const RECORD: &str = "redlock-quorum:node";
 
 /// Joins Lua files of the library into one script.
 macro_rules! library_script {
@@ -100,6 +101,7 @@ impl Replay {
                 release_one(&slot, &semaphore, &token)
             }
         };
+        acquire.cmd("HMGET").arg(RECORD).arg("id");
         acquire.cmd("TIME");
         baseline.exchange(Request::Pipeline(acquire), release).await
     }

@@ -62,6 +62,18 @@ impl Server {
         state.is_memory_full = false;
     }
 
+    /// Restarts the server without data, behind a proxy that keeps the clients' connections open.
+    pub fn restart_behind_proxy(&mut self, now: WallTime) {
+        let connections = std::mem::take(&mut self.state.connections);
+        self.restart(now, Data::Wiped);
+        self.state.connections = connections;
+    }
+
+    /// Removes all keys, as `FLUSHALL` does.
+    pub fn flush(&mut self) {
+        self.state.keyspace = Keyspace::default();
+    }
+
     /// Whether the server process is running.
     #[must_use]
     pub fn is_up(&self) -> bool {

@@ -78,6 +78,7 @@ fn every_failure_is_in_the_table_of_messages() {
         quarantined(QuarantineCause::Promoted),
         quarantined(QuarantineCause::Replaced),
         quarantined(QuarantineCause::RolledBack),
+        quarantined(QuarantineCause::Flushed),
         quarantined(QuarantineCause::Evicted),
         quarantined(QuarantineCause::Stepped),
         quarantined(QuarantineCause::ClockUnknown),

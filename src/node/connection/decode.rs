@@ -96,6 +96,15 @@ impl ReadBuffer {
         self.from = self.until - rest.strip_prefix(b"\r\n")?.len();
         Some(Value::Int(time))
     }
+
+    /// Fast path for an array with one string of 16 bytes: consumes the next reply and returns that
+    /// string, if the reply is complete and has this form.
+    pub(crate) fn next_id_reply(&mut self) -> Option<&[u8]> {
+        let rest = self.bytes[self.from..self.until].strip_prefix(b"*1\r\n$16\r\n")?;
+        let (id, rest) = rest.split_at_checked(16)?;
+        self.from = self.until - rest.strip_prefix(b"\r\n")?.len();
+        Some(id)
+    }
 }
 
 /// Decodes the first value in `bytes` and returns it with the remaining bytes, or `None` if the

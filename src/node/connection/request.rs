@@ -65,6 +65,9 @@ pub(crate) enum ReplyShape {
     Score,
     /// The reply to `TIME`: seconds and microseconds, or both decoded into one integer.
     Time,
+    /// An array of one value, or that value decoded into a negative digest. No other integer reply
+    /// is below the -2 of `PTTL`.
+    Digest,
     /// An array of any length.
     List,
     /// An array of exactly this length.
@@ -101,6 +104,7 @@ impl ReplyShape {
             Self::TextOrNil => matches!(reply, Value::BulkString(_) | Value::Nil),
             Self::Score => matches!(reply, Value::Double(_) | Value::BulkString(_) | Value::Nil),
             Self::Time => is_time(reply),
+            Self::Digest => matches!(reply, Value::Int(..-2)) || is_list_of(1, reply),
             Self::List => matches!(reply, Value::Array(_)),
             Self::ListOf(length) => is_list_of(length, reply),
             Self::Map => is_map(reply),

@@ -42,6 +42,10 @@ pub(super) enum FaultKind {
     /// The server keeps running. When the fault is healed, the server is killed and restarts with
     /// the data that it had when the fault began.
     RestoreBackup(usize),
+    /// The running server loses all its keys.
+    Flush(usize),
+    /// The server restarts without data, behind a proxy that keeps the clients' connections open.
+    RestartBehindProxy(usize),
     /// The server has no memory left.
     OutOfMemory(usize),
     /// The server gets a policy that allows eviction, and evicts all lock keys some seconds later.
@@ -86,6 +90,8 @@ impl FaultKind {
             self,
             Self::Crash(_, DataLoss::LastSecond | DataLoss::Everything)
                 | Self::RestoreBackup(_)
+                | Self::Flush(_)
+                | Self::RestartBehindProxy(_)
                 | Self::SwapServer(_)
                 | Self::Failover { .. }
         )
@@ -116,6 +122,8 @@ impl FaultKind {
             Self::Crash(_, DataLoss::LastSecond) => "killed, last second lost",
             Self::Crash(_, DataLoss::Everything) => "killed, wiped",
             Self::RestoreBackup(_) => "backup restored",
+            Self::Flush(_) => "flushed",
+            Self::RestartBehindProxy(_) => "wiped behind a proxy",
             Self::OutOfMemory(_) => "memory full",
             Self::Evict(_) => "evicts",
             Self::AttachReplica(_) => "replica attached",

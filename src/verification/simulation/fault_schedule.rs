@@ -86,6 +86,8 @@ const REPLICA_LAG: Range<Duration> = Duration::from_millis(10)..Duration::from_s
 const OUTSIDE_ASSUMPTIONS_SHARE: f64 = 0.06;
 /// The share of seeds in which all nodes are restarted one by one.
 const ROLLING_RESTART_SHARE: f64 = 0.1;
+/// The share of seeds in which servers lose their data while their connections stay open.
+const FLUSH_SHARE: f64 = 0.15;
 /// The share of seeds in which server clocks are stepped ahead. Independently, the same share of
 /// seeds has frozen client machines and server clocks that are set back.
 const CLOCK_FAULTS_SHARE: f64 = 0.3;
@@ -142,6 +144,7 @@ pub(super) fn random_schedule(random: &mut StdRng, size: WorldSize) -> FaultSche
     maybe_add_freezes_and_clock_setbacks(&mut independent_rng(size.seed, 48), size, &mut list);
     blocked_runtime::add_faults(&mut independent_rng(size.seed, 56), size, &mut list);
     maybe_add_rolling_restart(&mut independent_rng(size.seed, 8), size, &mut list);
+    maybe_add_flushes(&mut independent_rng(size.seed, 36), size, &mut list);
     let random = &mut StdRng::seed_from_u64(!size.seed);
     maybe_add_clock_steps(random, size, &mut list);
     if random.random_bool(DISTANT_CLIENT_SHARE) {
@@ -199,6 +202,21 @@ fn maybe_add_rolling_restart(random: &mut StdRng, size: WorldSize, list: &mut Ve
         let lasts = pause.mul_f64(random.random_range(0.1..0.6));
         Fault::immediate(at, lasts, FaultKind::Crash(server, loss)).add_unless_overlapping(list);
         at += pause;
+    }
+}
+
+/// In some seeds, empties between one and all servers in quick succession, as a deploy script does.
+fn maybe_add_flushes(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
+    if !random.random_bool(FLUSH_SHARE) {
+        return;
+    }
+    let kind = [FaultKind::Flush, FaultKind::RestartBehindProxy][random.random_range(0..2)];
+    let start = size.faults_end.mul_f64(random.random_range(0.2..0.9));
+    let first = random.random_range(0..size.addresses);
+    for offset in 0..random.random_range(1..=size.addresses) {
+        let at = start + Duration::from_millis(random.random_range(0..50));
+        let server = (first + offset) % size.addresses;
+        list.push(Fault::immediate(at, Duration::ZERO, kind(server)));
     }
 }
 

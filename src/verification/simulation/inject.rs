@@ -102,6 +102,12 @@ impl FaultInjector {
                     self.server(server).with(|server| server.snapshot()),
                 );
             }
+            FaultKind::Flush(server) => self.server(server).with(Server::flush),
+            FaultKind::RestartBehindProxy(server) => {
+                let server = self.server(server);
+                let now = server.wall_time();
+                server.with(|server| server.restart_behind_proxy(now));
+            }
             FaultKind::OutOfMemory(server) => {
                 self.server(server).with(|server| server.set_full(true));
             }
@@ -183,6 +189,8 @@ impl FaultInjector {
             | FaultKind::LateReplies { .. }
             | FaultKind::Reset { .. }
             | FaultKind::Disconnect(_)
+            | FaultKind::Flush(_)
+            | FaultKind::RestartBehindProxy(_)
             | FaultKind::KillClient(_)
             | FaultKind::StepClock(..)
             | FaultKind::SetClockBack(..)

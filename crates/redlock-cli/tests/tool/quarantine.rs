@@ -57,7 +57,7 @@ fn nobody_is_sent_to_declare_new_what_has_restarted() {
     let scene = Scene::of(LocalCluster::builder().durability(Durability::Volatile));
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0, 1, 2], Data::Lost);
-    let never = "never run it after a restart.";
+    let never = "never run it after a restart or a flush.";
     let ended = run(&scene, "--no-wait");
     assert_eq!(ended.ends(69).stderr.matches(never).count(), 1, "{ended:?}");
     let shown = scene.type_at("init", "n\n", 1);

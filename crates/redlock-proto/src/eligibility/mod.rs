@@ -28,6 +28,7 @@ mod own_membership;
 pub(crate) mod probe;
 pub(crate) mod quarantine;
 pub mod record_codec;
+pub(crate) mod record_tag;
 pub(crate) mod server;
 pub(crate) mod snapshot;
 pub(crate) mod state;

@@ -50,6 +50,7 @@ impl Snapshot {
             is_excluded: observation.is_excluded,
             announced_membership: observation.membership,
             replaced_at: None,
+            was_flushed: false,
         }
     }
 
@@ -184,6 +185,12 @@ impl Snapshot {
                 previous.replaced_at
             } else {
                 Some(view.reading.received)
+            };
+            view.was_flushed = if before.id == now.id {
+                previous.was_flushed
+            } else {
+                // Without an identity, a flush cannot be told from a failover to a new server.
+                before.run == now.run && now.run != UNKNOWN_ID
             };
         }
         self.views[node.0] = Some(view);

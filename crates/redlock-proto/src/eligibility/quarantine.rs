@@ -62,6 +62,9 @@ pub struct NodeView {
     /// When this client last found a different server behind the node's name. A changed record id
     /// reveals this.
     pub(crate) replaced_at: Option<Moment>,
+    /// Whether this client saw the previous record vanish while the server kept running. This
+    /// affects only which cause is reported.
+    pub(crate) was_flushed: bool,
 }
 
 /// What a node's vote is used for. Acquiring a lock has stricter conditions than renewing one.
@@ -506,6 +509,7 @@ impl NodeView {
             (StateLoss::NoRecord, _) if self.record.last_eviction.is_some() => {
                 QuarantineCause::Evicted
             }
+            (StateLoss::NoRecord, _) if self.was_flushed => QuarantineCause::Flushed,
             // Report weak persistence even if the node was rolled back, because it explains the
             // rollback: after a crash, such a server loads an old snapshot by itself.
             (_, Some(Persistence::Weak)) => QuarantineCause::NotDurable,

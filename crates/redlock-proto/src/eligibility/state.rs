@@ -30,6 +30,7 @@ use super::observation::ClientInputs;
 use super::other_clients::OtherClients;
 use super::probe::{ProbeHistory, ProbePlan, ProbeResult};
 use super::quarantine::NodeView;
+use super::record_tag::RecordTag;
 use super::server::{ProcessId, ServerReport};
 use super::snapshot::{EligibilitySettings, Snapshot};
 use crate::types::{Eviction, Moment, NodeId};
@@ -218,6 +219,16 @@ impl EligibilityState {
         }
         effects.recheck_leases = true;
         effects
+    }
+
+    /// Handles a grant of `node` that came without the record `lost`. Unless the snapshot has the
+    /// new record already, the nodes are observed at once, which starts the quarantine.
+    pub fn handle_record_lost(&mut self, node: NodeId, lost: RecordTag) -> Effects {
+        if self.snapshot.expected_record(node) == Some(lost) {
+            self.observe_all()
+        } else {
+            Effects::default()
+        }
     }
 
     /// Makes an observation of every node due, for example because the process has been paused.

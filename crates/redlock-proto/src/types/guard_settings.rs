@@ -77,6 +77,10 @@ pub enum QuarantineCause {
     /// It is not known yet whether the node's clock was stepped recently. This version of the
     /// library never imposes a quarantine for this cause.
     ClockUnknown,
+    /// The node recently lost its data while this client was using it: through `FLUSHALL`,
+    /// `FLUSHDB` or `SWAPDB`, or in a restart behind a proxy that keeps connections open. A client
+    /// that connects afterwards cannot tell such a node from a new one.
+    Flushed,
 }
 
 impl QuarantineCause {
@@ -91,14 +95,15 @@ impl QuarantineCause {
             }
             Self::NotDurable => {
                 "Wait until the quarantine is over. If you are setting up new nodes, run `redlock \
-                 init` to end the quarantine now; never run it after a restart. A node with \
-                 `appendonly yes`, `appendfsync always` and no replicas needs no quarantine after \
-                 a restart."
+                 init` to end the quarantine now; never run it after a restart or a flush. A node \
+                 with `appendonly yes`, `appendfsync always` and no replicas needs no quarantine \
+                 after a restart."
             }
             Self::DurabilityUnknown => {
                 "Wait until the quarantine is over. If you are setting up new nodes, run `redlock \
-                 init` to end the quarantine now; never run it after a restart. Allow the Redis \
-                 user to run `CONFIG GET`, so that clients can check whether the node is durable."
+                 init` to end the quarantine now; never run it after a restart or a flush. Allow \
+                 the Redis user to run `CONFIG GET`, so that clients can check whether the node is \
+                 durable."
             }
             Self::Restarted | Self::Promoted => {
                 "Wait until the quarantine is over. A Redis or Valkey server with `appendonly \
@@ -123,6 +128,11 @@ impl QuarantineCause {
                 "Wait until the quarantine is over. Make sure that NTP is running on the node."
             }
             Self::ClockUnknown => "Wait until the quarantine is over.",
+            Self::Flushed => {
+                "Wait until the quarantine is over, and do not run FLUSHALL, FLUSHDB or SWAPDB on \
+                 the database of the locks. A test suite that flushes between tests can set \
+                 `dangerous_no_locks_on_new_nodes`."
+            }
         }
     }
 }
@@ -152,6 +162,7 @@ impl fmt::Display for QuarantineCause {
                 "its data is older than what clients have seen: a backup or an old file was \
                  loaded"
             }
+            Self::Flushed => "it was flushed, or lost its data in another way, and may lack locks",
             Self::Evicted => "it has evicted keys, and locks may have been among them",
             Self::Stepped => {
                 "its clock jumped ahead by more than the drift, and may have expired locks early"

@@ -77,3 +77,18 @@ fn a_reply_is_what_redis_rs_would_make_of_it() {
         );
     }
 }
+
+#[test]
+fn an_id_is_consumed_only_when_its_reply_is_complete() {
+    let reply = b"*1\r\n$16\r\n0123456789abcdef\r\n";
+    let mut buffer = ReadBuffer {
+        bytes: reply.to_vec(),
+        ..ReadBuffer::default()
+    };
+    while buffer.until < reply.len() {
+        assert_eq!(buffer.next_id_reply(), None);
+        buffer.until += 1;
+    }
+    assert_eq!(buffer.next_id_reply(), Some(&b"0123456789abcdef"[..]));
+    assert_eq!(buffer.next_reply(), Ok(None));
+}

@@ -23,6 +23,7 @@ impl NodeView {
             announced_membership: told.into(),
             is_excluded: false,
             replaced_at: None,
+            was_flushed: false,
         }
     }
 }

@@ -16,6 +16,10 @@ impl State {
                 };
                 Some(())
             }
+            Fault::RestartBehindProxy(node) => {
+                self.replace_process(node);
+                self.apply_fault(Fault::Flush(node))
+            }
             Fault::AttachReplica(node) => self.attach_replica(node),
             Fault::PromoteReplica(node) => self.promote_replica(node),
             Fault::ReplaceServer(node, server) => self.replace_server(node, server),
@@ -102,6 +106,10 @@ impl State {
 
     fn start_new_process(&mut self, node: usize) {
         self.disconnect_clients(node);
+        self.replace_process(node);
+    }
+
+    fn replace_process(&mut self, node: usize) {
         let server = &mut self.servers[self.server_of_node[node]];
         server.run += 1;
         (server.started, server.is_used) = (self.now, false);
