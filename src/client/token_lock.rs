@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use crate::config::{HoldOptions, LeaseTerms, ensure_in_range};
 use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError};
-use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel, acquire_token_lock};
+use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel};
+use crate::lock::{TryError, try_acquire};
 use crate::monitoring::{Holder, LockState};
 use crate::node::{Command, KeyReply, extend, extend_by_value, extend_exactly};
+use crate::protocol::TryKind;
 use crate::types::{Claim, FencingToken, Token, Ttl};
 
 /// Maximum length of a lock's value in bytes. The value is sent with every command for the lock.
@@ -17,10 +19,6 @@ const VALUE_BYTES_MAX: usize = 512;
 /// The time limit for retrying an acquisition and for querying the holder, as a multiple of
 /// `node_timeout`.
 const TIME_LIMIT_NODE_TIMEOUTS: u32 = 4;
-
-/// How long to keep retrying after split votes, as a multiple of `node_timeout`. Votes are split
-/// when attempts compete and none gets the lock. One of them normally wins much earlier.
-const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 40;
 
 /// A lock without a guard. Acquiring it returns a token, a string with which any process can extend
 /// or release the lock. Created by [`Redlock::token_lock`](crate::Redlock::token_lock).
@@ -109,39 +107,14 @@ impl TokenLock {
         )?;
         let request = self.build_request(value, ttl)?;
         self.coordinator.nodes.ensure_ready().await;
-        let nodes = &self.coordinator.nodes;
-        let began = nodes.now();
-        let mut give_up = began + settings.node_timeout() * TIME_LIMIT_NODE_TIMEOUTS;
-        let mut attempt = 0;
-        loop {
-            let error = match acquire_token_lock(&self.coordinator, &request).await {
-                Ok((token, fencing_token)) => {
-                    return Ok(Taking {
-                        token: token.as_str().to_owned(),
-                        fencing_token,
-                    });
-                }
-                Err(error) => error,
-            };
-            if error.is_contended() {
-                match self.holder().await {
-                    LockState::Held(_) | LockState::HeldByReaders(_) => return Err(error),
-                    LockState::NotHeld => {
-                        give_up = began + settings.node_timeout() * COLLISION_LIMIT_NODE_TIMEOUTS;
-                    }
-                    LockState::Unknown => {}
-                }
-            } else if !matches!(
-                error,
-                LockError::NoQuorum { .. } | LockError::TooLate { .. }
-            ) {
-                return Err(error);
-            }
-            if give_up <= nodes.now() {
-                return Err(self.contended_to_no_quorum(error));
-            }
-            nodes.sleep_before_retry(attempt).await;
-            attempt += 1;
+        let limit = TIME_LIMIT_NODE_TIMEOUTS;
+        match try_acquire(&self.coordinator, &request, TryKind::TokenLock, limit).await {
+            Ok(lease) => Ok(Taking {
+                token: lease.token().as_str().to_owned(),
+                fencing_token: lease.fencing_token(),
+            }),
+            Err(TryError::Held(error)) => Err(error),
+            Err(TryError::Failed(error)) => Err(self.contended_to_no_quorum(error)),
         }
     }
 

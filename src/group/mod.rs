@@ -333,9 +333,9 @@ impl NodeGroup {
         self.env.random() as u64
     }
 
-    /// Sleeps before the retry of a contended attempt. `attempt` counts from 0. The backoff is
-    /// exponential, with jitter so that competing clients retry at different times.
-    pub(crate) async fn sleep_before_retry(&self, attempt: u32) {
+    /// Sleeps before the retry of an attempt. `attempt` counts from 0. The backoff is exponential,
+    /// with jitter so that competing clients retry at different times.
+    async fn sleep_before_retry(&self, attempt: u32) {
         let longest = self.settings.node_timeout() / 4;
         let pause = BACKOFF_MIN
             .saturating_mul(1 << attempt.min(16))

@@ -1,6 +1,5 @@
 //! The acquire loop: waits for a lock by executing the steps that `WaiterState` returns.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +7,14 @@ use tokio::time::sleep;
 use tracing::{Instrument as _, warn};
 
 use super::attempt::{LockRequest, TokenLabel, attempt};
-use super::denials::{resource_to_wait_for, with_holder};
+use super::denials::{AttemptFailure, is_permanent, resource_to_wait_for, with_holder};
 use super::shared_lease::SharedLease;
 use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
-use crate::protocol::{RetryableFailure, RoundFailure, Strategy, WaitMode, WaitStep, WaitTerms};
-use crate::types::{Claim, Moment};
+use crate::protocol::{
+    Attempt, RetryableFailure, RoundFailure, Strategy, TryAttempt, WaitMode, WaitStep, WaitTerms,
+};
+use crate::types::Claim;
 use crate::wait::Waiter;
 
 /// Waits until the lock is acquired, for at most `max_wait`.
@@ -26,71 +27,77 @@ pub(crate) async fn lock(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
 ) -> Result<Arc<SharedLease>, LockError> {
-    let started = coordinator.nodes.now();
-    let span = tracing::debug_span!("lock", resource = request.claim.name());
-    let mode = if request.max_wait.is_zero() {
-        WaitMode::Once
-    } else if request.retry.strategy == Strategy::Fifo {
+    let mode = if request.retry.strategy == Strategy::Fifo {
         WaitMode::InQueue
     } else {
         WaitMode::Backoff
     };
+    let held = wait_and_acquire(coordinator, request, mode, request.max_wait).await;
+    held.map_err(|failure| failure.error)
+}
+
+/// Awaits `acquiring` in the span of a lock call, and records its duration and outcome.
+pub(crate) async fn record_wait(
+    coordinator: &Coordinator,
+    request: &LockRequest<'_>,
+    acquiring: impl Future<Output = Result<Arc<SharedLease>, LockError>>,
+) -> Result<Arc<SharedLease>, LockError> {
+    let started = coordinator.nodes.now();
+    let span = tracing::debug_span!("lock", resource = request.claim.name());
     let mut waited = coordinator.nodes.counters.start_wait_timer();
-    // Pin the future first, because it is too large to move cheaply.
-    let mut held = pin!(wait_and_acquire(coordinator, request, mode, started))
-        .instrument(span.clone())
-        .await;
-    if mode == WaitMode::Once {
-        held = held.map_err(|error| {
-            if is_permanent(&error) {
-                error
-            } else {
-                request.timeout_error(error)
-            }
-        });
-    }
+    let held = acquiring.instrument(span.clone()).await;
     waited.set_outcome(&held);
     let _entered = span.enter();
     tracing::debug!(elapsed = ?started.until(coordinator.nodes.now()), locked = held.is_ok(), "waited");
     held
 }
 
-/// Makes a single attempt, which takes at most `node_timeout`. Waiters have priority: if others are
-/// waiting for the lock, it is reported as taken.
+/// Makes one attempt of an acquisition that does not wait.
 ///
 /// # Cancel safety
 ///
 /// Cancel safe, in the same way as [`lock`].
-pub(crate) async fn try_lock(
+pub(crate) async fn try_once(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
-) -> Result<Arc<SharedLease>, LockError> {
-    wait_and_acquire(
-        coordinator,
-        request,
-        WaitMode::Once,
-        coordinator.nodes.now(),
-    )
-    .await
+    how: TryAttempt,
+) -> Result<Arc<SharedLease>, AttemptFailure> {
+    let (limit, slot) = match how {
+        TryAttempt::BehindWaiters(limit) => {
+            return wait_and_acquire(coordinator, request, WaitMode::Once, limit).await;
+        }
+        TryAttempt::Direct { limit, slot } => (limit, slot),
+    };
+    let is_token_lock = matches!(request.label, TokenLabel::Value(_));
+    let how = Attempt {
+        slot,
+        reports_holder: !is_token_lock,
+        ..Attempt::without_queue(limit)
+    };
+    let lease = attempt(coordinator, request, how).await?;
+    if is_token_lock {
+        // This process does not track a token lock, but slow nodes must still get its key.
+        let late_replies = std::mem::take(&mut lease.lock_state().late_replies);
+        coordinator.nodes.detach_replies(late_replies);
+    } else {
+        renewer::register_lease(&lease, request.keep)?;
+    }
+    Ok(lease)
 }
 
 async fn wait_and_acquire(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     mode: WaitMode,
-    mut now: Moment,
-) -> Result<Arc<SharedLease>, LockError> {
+    limit: Duration,
+) -> Result<Arc<SharedLease>, AttemptFailure> {
     let node_timeout = coordinator.settings().node_timeout();
     let is_once = mode == WaitMode::Once;
+    let mut now = coordinator.nodes.now();
     let terms = WaitTerms {
         mode,
         retry: request.retry,
-        deadline: now
-            + if is_once {
-                node_timeout
-            } else {
-                request.max_wait
-            },
+        deadline: now + limit,
         node_timeout,
     };
     let mut waiter = Waiter::new(&coordinator.queues, request.claim, terms);
@@ -102,35 +109,33 @@ async fn wait_and_acquire(
                     waiter.handle_acquired();
                     return Ok(lease);
                 }
-                Err(error) if is_permanent(&error) => return Err(error),
-                Err(error) => {
+                Err(failure) if is_permanent(&failure.error) => return Err(failure),
+                Err(AttemptFailure { error, retry }) => {
                     if matches!(request.label, TokenLabel::Leader(_)) && how.number > 1 {
                         warn_of_failing_candidate(coordinator, &error);
                     }
                     if !is_once {
                         warn_of_quarantine(coordinator, &error, now.until(terms.deadline));
                     }
-                    waiter.handle_failed(
-                        how,
-                        classify_failure(request.claim, &error, node_timeout),
-                        error,
-                    )?;
+                    let cause = classify_failure(request.claim, &error, node_timeout);
+                    if let Err(error) = waiter.handle_failed(how, cause, error) {
+                        return Err(AttemptFailure { error, retry });
+                    }
                 }
             },
             WaitStep::Register(registration) => waiter.register(registration).await,
             WaitStep::Sleep(until, watch) => waiter.sleep(until, watch).await,
             WaitStep::Pause(pause) => coordinator.drain.interrupt(sleep(pause)).await?,
-            WaitStep::GiveUp if is_once => {
-                return Err(give_up_error(coordinator, request.claim, &waiter));
-            }
             WaitStep::GiveUp => {
-                return Err(request.timeout_error(give_up_error(
-                    coordinator,
-                    request.claim,
-                    &waiter,
-                )));
+                let last = give_up_error(coordinator, request.claim, &waiter);
+                let error = if is_once {
+                    last
+                } else {
+                    request.timeout_error(last)
+                };
+                return Err(error.into());
             }
-            WaitStep::Closed => return Err(LockError::ShutDown),
+            WaitStep::Closed => return Err(LockError::ShutDown.into()),
         }
         now = coordinator.nodes.now();
     }
@@ -205,18 +210,14 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, wait_left: D
 }
 
 impl LockRequest<'_> {
-    fn timeout_error(&self, last: LockError) -> LockError {
+    /// Wraps the error of the last attempt in a timeout, unless more time would not have helped.
+    pub(crate) fn timeout_error(&self, last: LockError) -> LockError {
+        if is_permanent(&last) {
+            return last;
+        }
         LockError::Timeout {
             max_wait: self.max_wait,
             last: Box::new(last),
         }
     }
-}
-
-/// Whether `error` is permanent, so that retrying is pointless.
-fn is_permanent(error: &LockError) -> bool {
-    !matches!(
-        error,
-        LockError::Contended { .. } | LockError::NoQuorum { .. } | LockError::TooLate { .. }
-    )
 }

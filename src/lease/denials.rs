@@ -9,16 +9,16 @@ use super::Coordinator;
 use crate::error::{LockError, NodeFailure, NodeVote, Taken};
 use crate::group::NodeGroup;
 use crate::node::{Denial, TakenKey};
-use crate::protocol::{Quorum, RoundFailure};
+use crate::protocol::{Quorum, Round, RoundFailure, TryFailure};
 use crate::types::{Claim, KeySet, LeaderLabel, LockValue, Resource};
 
-/// The error of a failed attempt, and whether to retry at once.
-pub(super) struct AttemptFailure {
-    pub(super) error: LockError,
+/// The error of a failed attempt, and how a retry could succeed.
+pub(crate) struct AttemptFailure {
+    pub(crate) error: LockError,
     pub(super) retry: ImmediateRetry,
 }
 
-/// Whether a failed attempt is worth retrying at once, and how.
+/// Whether a failed attempt is worth retrying without waiting for a holder, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ImmediateRetry {
     No,
@@ -28,6 +28,32 @@ pub(super) enum ImmediateRetry {
     WithNewTerm,
     /// Retry after reconnecting, because lost connections prevented a quorum.
     AfterReconnect,
+    /// Retry after a backoff, because the votes were split. That is up to the caller: a waiter
+    /// leaves the decision to the queue.
+    AfterBackoff {
+        slot: Option<usize>,
+    },
+}
+
+impl AttemptFailure {
+    /// Classifies the failure for the state machine of a try; `None` if it is permanent.
+    pub(crate) fn retryable_cause(&self) -> Option<TryFailure> {
+        if let ImmediateRetry::AfterBackoff { slot } = self.retry {
+            Some(TryFailure::SplitVote { slot })
+        } else if self.error.is_contended() {
+            Some(TryFailure::Refused)
+        } else {
+            (!is_permanent(&self.error)).then_some(TryFailure::Outage)
+        }
+    }
+}
+
+/// Whether `error` is permanent, so that retrying is pointless.
+pub(super) fn is_permanent(error: &LockError) -> bool {
+    !matches!(
+        error,
+        LockError::Contended { .. } | LockError::NoQuorum { .. } | LockError::TooLate { .. }
+    )
 }
 
 impl From<LockError> for AttemptFailure {
@@ -63,8 +89,9 @@ struct ReportedHolder<'a> {
 fn tally_holders(denials: &[Denial]) -> Vec<ReportedHolder<'_>> {
     let mut owners: Vec<ReportedHolder<'_>> = Vec::new();
     for denial in denials {
-        let Denial::Taken(taken) = denial else {
-            continue;
+        let taken = match denial {
+            Denial::Taken(taken) => taken,
+            Denial::SlotTaken { holder, .. } => std::slice::from_ref(holder),
         };
         for TakenKey { key, value } in taken {
             let known = owners
@@ -83,50 +110,54 @@ fn tally_holders(denials: &[Denial]) -> Vec<ReportedHolder<'_>> {
     owners
 }
 
-/// Whether the denials are tied between different holders of one resource. A tie is inconclusive,
-/// because a node may have a stale key of a former holder.
-pub(super) fn holders_are_tied(denials: &[Denial]) -> bool {
+/// The number of denials that name the most frequent holder of any resource.
+fn strongest_rival(denials: &[Denial]) -> usize {
     let owners = tally_holders(denials);
-    let named = owners.iter().map(|owner| (owner.nodes, owner.key));
-    let most = named.clone().max();
-    named.filter(|named| Some(*named) == most).count() > 1
+    owners.iter().map(|owner| owner.nodes).max().unwrap_or(0)
 }
 
-/// Builds the error of a failed attempt from the nodes' votes and `denials`. For a semaphore, also
-/// picks a free slot to retry with.
+/// Whether the denials name other owners, but none of them on a quorum. Further replies may then
+/// show the holder or a split vote.
+pub(super) fn is_holder_in_doubt(round: &Round, denials: &[Denial]) -> bool {
+    let rival = strongest_rival(denials);
+    rival > 0 && !round.is_rival_the_holder(rival)
+}
+
+/// Builds the failure of an attempt from the nodes' votes and `denials`.
 pub(super) fn attempt_failure(
     coordinator: &Coordinator,
     claim: &Claim,
     denials: &[Denial],
-    failure: RoundFailure,
+    round: &Round,
+    cause: RoundFailure,
     votes: Vec<NodeVote>,
 ) -> AttemptFailure {
     let nodes = &coordinator.nodes;
-    let taken = taken_resources(claim, denials, |value| {
+    let slot = claim.as_slot().map(|slot| slot.number);
+    // The holder of one slot is not the holder of the semaphore, so the error names none.
+    let named = if slot.is_some() { &[] } else { denials };
+    let taken = taken_resources(claim, named, |value| {
         is_held_by_this_client(coordinator, value)
     });
-    let error = nodes.round_error(claim, failure, votes, taken);
+    let mut failure = AttemptFailure::from(nodes.round_error(claim, cause, votes, taken));
+    if let Some(free) = slot_to_retry_with(nodes, claim, denials) {
+        failure.retry = ImmediateRetry::WithSlot(free);
+    } else if round.is_split_vote(strongest_rival(denials)) {
+        failure.retry = ImmediateRetry::AfterBackoff { slot };
+    }
+    failure
+}
+
+/// Picks a slot that the denying nodes have reported free; `None` for other locks than semaphores.
+fn slot_to_retry_with(nodes: &NodeGroup, claim: &Claim, denials: &[Denial]) -> Option<usize> {
+    let permits = claim.as_slot()?.semaphore.slot_keys().len();
     let free = denials.iter().filter_map(|denial| match denial {
-        Denial::SlotTaken { free } => Some(*free),
+        Denial::SlotTaken { free, .. } => Some(*free),
         Denial::Taken(_) => None,
     });
     let free: Vec<KeySet> = free.collect();
-    if free.iter().all(|free| free.is_empty()) {
-        return error.into();
-    }
-    let permits = claim
-        .as_slot()
-        .map_or(0, |slot| slot.semaphore.slot_keys().len());
-    let slot = best_free_slot(
-        &free,
-        nodes.settings.quorum,
-        permits,
-        random_slot(nodes, permits),
-    );
-    AttemptFailure {
-        error,
-        retry: slot.map_or(ImmediateRetry::No, ImmediateRetry::WithSlot),
-    }
+    let start = random_slot(nodes, permits);
+    best_free_slot(&free, nodes.settings.quorum, permits, start)
 }
 
 /// Lists the taken resources with their holders, in the order of the claim. For each resource, the

@@ -1,39 +1,17 @@
 //! Token locks: locks that this process does not track or renew. Their keys stay on the nodes until
 //! they expire, and any process that has the token can extend or release them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::Coordinator;
-use super::attempt::{LockRequest, attempt};
 use super::loss_errors::{already_ended_error, extend_error};
 use super::release::{send_releases, unconfirmed_error};
 use crate::config::LeaseTerms;
-use crate::error::{ExtendError, LockError, ReleaseError, Released};
+use crate::error::{ExtendError, ReleaseError, Released};
 use crate::group::STALL_AFTER_NODE_TIMEOUTS;
 use crate::node::{Command, KeyReply, Release, delete_by_value};
-use crate::protocol::{Attempt, Decision, Round, SetStatus};
-use crate::types::{Claim, FencingToken, KeySet, LockValue, Token, Ttl};
-
-/// Makes one attempt at a token lock. Returns the token, which is needed to extend or release the
-/// lock, and the fencing token.
-///
-/// # Cancel safety
-///
-/// When the future is dropped, every node that may hold the key gets a release.
-pub(crate) async fn acquire_token_lock(
-    coordinator: &Arc<Coordinator>,
-    request: &LockRequest<'_>,
-) -> Result<(Token, FencingToken), LockError> {
-    let nodes = &coordinator.nodes;
-    let single = Attempt {
-        reports_holder: false,
-        ..Attempt::without_queue(nodes.settings.node_timeout())
-    };
-    let lease = attempt(coordinator, request, single).await?;
-    nodes.detach_replies(std::mem::take(&mut lease.lock_state().late_replies));
-    Ok((lease.token().clone(), lease.fencing_token()))
-}
+use crate::protocol::{Decision, Round, SetStatus};
+use crate::types::{Claim, KeySet, LockValue, Token, Ttl};
 
 /// The keys of a token lock, which this or another process may have acquired.
 pub(crate) struct TokenKeys<'a> {

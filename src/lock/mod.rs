@@ -13,6 +13,7 @@ mod options;
 mod run;
 mod rwlock;
 mod semaphore;
+mod try_acquire;
 
 pub use campaign::{Campaign, TermWatch};
 pub use election::{Election, Leadership};
@@ -24,5 +25,6 @@ pub use multi::Multi;
 pub use mutex::Mutex;
 pub use rwlock::{RwLock, WriteGuard};
 pub use semaphore::{Permit, Semaphore};
+pub(crate) use try_acquire::{TryError, try_acquire};
 
 pub use crate::types::FencingToken;

@@ -2,20 +2,21 @@
 //! its common methods.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Guard;
 use super::label::Label;
+use super::try_acquire::{TryError, try_acquire};
 use crate::config::HoldOptions;
 use crate::error::LockError;
-use crate::lease::{Coordinator, LockRequest, lock, try_lock};
-use crate::protocol::RetryPolicy;
+use crate::lease::{Coordinator, LockRequest, lock, record_wait};
+use crate::protocol::{Occupancy, RetryPolicy, TryKind};
 use crate::types::Claim;
 
-/// How long to retry after collisions, as a multiple of `node_timeout`. In a collision, competing
-/// attempts split the votes, and none gets the lock.
-const COLLISION_LIMIT_NODE_TIMEOUTS: u32 = 4;
+/// The time limit of a try that returns `None` for a held lock, as a multiple of `node_timeout`.
+const CONFIRMED_TRY_NODE_TIMEOUTS: u32 = 4;
 
 /// A claim (the resources to lock, and in which mode), with the options for acquiring and holding
 /// the lock.
@@ -60,55 +61,59 @@ impl LockOptions {
 
     pub(super) async fn lock(&self) -> Result<Guard, LockError> {
         self.wait_until_connected().await?;
-        let held = lock(&self.coordinator, &self.build_request()?).await?;
+        let coordinator = &self.coordinator;
+        let request = &self.build_request()?;
+        // Pinned, because the future is too large to move cheaply.
+        let acquiring = pin!(async {
+            if !self.max_wait.is_zero() {
+                return lock(coordinator, request).await;
+            }
+            // Boxed, so that the future of every waiting call does not grow.
+            let tried = Box::pin(try_acquire(coordinator, request, TryKind::Bounded, 1)).await;
+            tried.map_err(|error| request.timeout_error(error.into()))
+        });
+        let held = record_wait(coordinator, request, acquiring).await?;
         Ok(Guard { held })
     }
 
     pub(super) async fn try_lock(&self) -> Result<Guard, LockError> {
         self.wait_until_connected().await?;
-        let held = try_lock(&self.coordinator, &self.build_request()?).await?;
+        let request = self.build_request()?;
+        let held = try_acquire(&self.coordinator, &request, TryKind::Bounded, 1).await?;
         Ok(Guard { held })
     }
 
     /// Acquires the lock, or returns `None` if another owner still holds it after `max_wait`.
-    ///
-    /// Competing attempts can split the votes, so that all of them fail and the lock has no holder.
-    /// The attempt is then retried. Otherwise a job that starts on all hosts at once could run on
-    /// none.
     pub(super) async fn lock_if_free(&self) -> Result<Option<Guard>, LockError> {
-        let nodes = &self.coordinator.nodes;
+        let mut node_timeouts = CONFIRMED_TRY_NODE_TIMEOUTS;
         if !self.max_wait.is_zero() {
             match self.lock().await {
-                Err(error) if error.is_contended() => {
-                    // Give up only if the lock really has a holder. A semaphore skips this check:
-                    // with many permits, one is always being handed over and would look free.
-                    if self.claim.as_slot().is_some() || nodes.is_taken(&self.claim).await {
-                        return Ok(None);
-                    }
-                }
+                Err(error) if error.is_contended() => {}
                 locked => return locked.map(Some),
             }
-        }
-        let timeouts = if self.max_wait.is_zero() {
-            COLLISION_LIMIT_NODE_TIMEOUTS
-        } else {
-            1
-        };
-        let give_up = nodes.now() + nodes.settings.node_timeout() * timeouts;
-        let mut attempt = 0;
-        loop {
-            let refusal = match self.try_lock().await {
-                Err(error) if error.is_contended() => error,
-                locked => return locked.map(Some),
-            };
-            if nodes.is_taken(&self.claim).await {
+            // Give up only if the lock really has a holder. A semaphore skips this check: with
+            // many permits, one is always being handed over and would look free.
+            let nodes = &self.coordinator.nodes;
+            if self.claim.as_slot().is_some()
+                || nodes.query_occupancy(&self.claim).await == Occupancy::Held
+            {
                 return Ok(None);
             }
-            if give_up <= nodes.now() {
-                return Err(refusal);
-            }
-            nodes.sleep_before_retry(attempt).await;
-            attempt += 1;
+            node_timeouts = 1;
+        }
+        self.wait_until_connected().await?;
+        let request = self.build_request()?;
+        match try_acquire(
+            &self.coordinator,
+            &request,
+            TryKind::Confirmed,
+            node_timeouts,
+        )
+        .await
+        {
+            Ok(held) => Ok(Some(Guard { held })),
+            Err(TryError::Held(_)) => Ok(None),
+            Err(TryError::Failed(error)) => Err(error),
         }
     }
 
@@ -170,7 +175,7 @@ macro_rules! setters {
         }
 
         /// Sets the maximum total time to wait for the lock, overriding the client's default. Zero
-        /// means a single attempt.
+        /// means that the call does not wait for another owner.
         #[doc(alias = "timeout")]
         pub fn max_wait(self, max_wait: std::time::Duration) -> Self {
             self.set(|locking| locking.max_wait = max_wait)
@@ -294,8 +299,9 @@ macro_rules! lock_methods {
                 self.locking.lock().await
             }
 
-            /// Makes one attempt, which takes at most `node_timeout`; never waits for another
-            /// owner.
+            /// Acquires the lock if it is free. Takes at most `node_timeout`, and never waits for
+            /// another owner. If simultaneous callers split the nodes' votes, they retry within that
+            /// time, so that one of them gets the lock.
             ///
             /// If this client is waiting for the lock, or knows from an earlier attempt that it is
             /// contended, the attempt does not overtake the waiters: it fails even while the lock

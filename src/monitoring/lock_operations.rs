@@ -14,6 +14,7 @@ use crate::group::NodeGroup;
 use crate::node::{
     FoundKey, KeyReply, KeySnapshot, Link, delete_key, inspect_holder, inspect_key, scan_keys,
 };
+use crate::protocol::Occupancy;
 use crate::types::{Claim, LockValue, NodeId, name_of_key};
 
 /// The number of names at which a search stops. The result is meant for people to read.
@@ -142,7 +143,7 @@ impl NodeGroup {
     }
 
     /// Whether any key of a claim is held or, for a semaphore, whether all its permits are held.
-    pub(crate) async fn is_taken(&self, claim: &Claim) -> bool {
+    pub(crate) async fn query_occupancy(&self, claim: &Claim) -> Occupancy {
         let parts: Vec<Claim> = match claim.as_slot() {
             Some(slot) => (0..slot.semaphore.slot_keys().len())
                 .map(|number| Claim::slot(&slot.semaphore, number))
@@ -160,14 +161,17 @@ impl NodeGroup {
                 .map(|part| self.query_lock_state(part, limit)),
         )
         .await;
-        let mut held = states
-            .iter()
-            .map(|state| matches!(state, LockState::Held(_) | LockState::HeldByReaders(_)));
-        if claim.as_slot().is_some() {
-            held.all(|is_held| is_held)
+        let parts = states.iter().map(|state| match state {
+            LockState::Held(_) | LockState::HeldByReaders(_) => Occupancy::Held,
+            LockState::Unknown => Occupancy::Unknown,
+            LockState::NotHeld => Occupancy::Free,
+        });
+        let whole = if claim.as_slot().is_some() {
+            parts.min()
         } else {
-            held.any(|is_held| is_held)
-        }
+            parts.max()
+        };
+        whole.unwrap_or(Occupancy::Unknown)
     }
 
     /// Returns a vote for each node. If a node did not reply to the inspection, or its vote does

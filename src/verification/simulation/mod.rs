@@ -43,6 +43,7 @@ mod rolling_restarts;
 mod safety_oracle;
 mod shrink;
 mod sockets;
+mod split_votes;
 mod stalled_waiters;
 mod summary;
 mod tests;

@@ -99,6 +99,19 @@ impl Round {
         self.quorum.is_met_by(self.granted.union(self.denied))
     }
 
+    /// Whether competing attempts have split the nodes between them, so that the lock may have no
+    /// holder. `rival` is the number of denials that name the most frequent other owner.
+    pub fn is_split_vote(&self, rival: usize) -> bool {
+        self.outcome() == Err(RoundFailure::Contended)
+            && !self.granted.is_empty()
+            && !self.is_rival_the_holder(rival)
+    }
+
+    /// Whether an owner that `rival` denials name has enough nodes for a quorum.
+    pub fn is_rival_the_holder(&self, rival: usize) -> bool {
+        self.quorum.smallest_quorum_size() <= rival
+    }
+
     /// Whether the lock is certainly lost: so many nodes lack our keys that the remaining nodes are
     /// not a quorum. A round may fail before this is certain.
     pub fn is_denied(&self) -> bool {

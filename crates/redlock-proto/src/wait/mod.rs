@@ -8,3 +8,4 @@ mod queue;
 pub(crate) mod queue_node;
 pub(crate) mod queues;
 pub(crate) mod state;
+pub(crate) mod try_state;

@@ -125,7 +125,9 @@ fn acquire_slot(redis: &mut Redis<'_>) -> Reply {
         let semaphore = &keys[0];
         let slot = &keys[1];
         if exists(redis, slot) && !is_owned_by(redis, slot, token) {
-            answers.push(Reply::Bulk(free_slots(redis, slot, count)));
+            let holder = get_string(redis, slot).unwrap_or_default();
+            let free = free_slots(redis, slot, count);
+            answers.push(Reply::Bulk([free, holder].join(&b' ')));
             continue;
         }
         set_or_extend(redis, slot, token, ttl);

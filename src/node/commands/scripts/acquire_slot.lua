@@ -13,7 +13,8 @@
 -- ARGV[2]     the number of slots of each semaphore
 -- ARGV[2+i]   the token of caller i
 -- Returns     1 if all callers succeeded. Otherwise a list with a result for each: 1, or a string
---             with one digit for each slot of the semaphore, 1 if the slot is free.
+--             with one digit for each slot of the semaphore (1 if the slot is free), a space, and the
+--             value of the requested slot.
 local ttl, slots, answers, are_all_set = ARGV[1], tonumber(ARGV[2]), {}, true
 local callers = #ARGV - 2
 -- In the portable dialect, SET NX may overwrite a key of another type; see acquire.lua.
@@ -42,7 +43,8 @@ for i = 1, callers do
     redis.call('PEXPIRE', slot, math.max(redis.call('PTTL', slot), tonumber(ttl)))
     answers[i] = 1
   else
-    answers[i], are_all_set = free_slots(slot), false
+    local holder = redis.call('MGET', slot)[1] or ''
+    answers[i], are_all_set = free_slots(slot) .. ' ' .. holder, false
   end
   if answers[i] == 1 then
     local largest = tonumber(before[2 * i - 1]) or 0

@@ -73,7 +73,7 @@ fn callers_of_one_call_exclude_each_other() {
 
     let slots = "permits slot:1:s permits slot:1:s permits slot:0:s";
     let slots = server.eval(ACQUIRE_SLOT.text(), slots, callers);
-    assert_eq!(slots, answers(text("10")));
+    assert_eq!(slots, answers(text("10 first")));
     assert_eq!(server.run_command("GET slot:1:s"), text("first"));
 }
 

@@ -7,8 +7,6 @@ use redlock_quorum::{
     Guard, LockError, Multi, Mutex, Permit, Redlock, RwLock, Semaphore, SettingsError,
 };
 
-use crate::holder_format;
-
 /// The kind of lock that the command line asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LockKind {
@@ -77,39 +75,23 @@ impl LockHandle {
         }
     }
 
-    /// Tries to acquire the lock without waiting. Hosts that start at the same time can split the
-    /// vote, so that nobody wins. A denied attempt is therefore retried if the lock has no holder,
-    /// as in [`Redlock::try_lock`].
+    /// Acquires the lock without waiting. `None` if another owner holds it.
     pub(super) async fn try_lock(
         &self,
         redlock: &Redlock,
         keys: &[String],
-    ) -> Result<AcquiredLock, LockError> {
-        let tried = match self {
-            Self::One(mutex) => mutex.try_lock().await.map(AcquiredLock::of),
-            Self::Several(multi) => multi.try_lock().await.map(AcquiredLock::of),
-            Self::Reader(lock) => lock.try_read().await.map(AcquiredLock::of),
-            // A semaphore skips the retry below. The retry returns a plain guard, which has no slot
-            // number.
-            Self::Slot(semaphore) => {
-                return semaphore.try_acquire().await.map(AcquiredLock::of_permit);
-            }
-        };
-        let refusal = match tried {
-            Err(error) if error.is_contended() => error,
-            tried => return tried,
-        };
-        for key in keys {
-            let found = redlock.inspect(key).await?;
-            if holder_format::is_held(&found) || found.is_other_data() {
-                return Err(refusal);
-            }
-        }
+    ) -> Result<Option<AcquiredLock>, LockError> {
         let guard = match self {
+            Self::One(_) => redlock.try_lock(&keys[0]).await?,
+            Self::Several(_) => redlock.try_lock_all(keys).await?,
             Self::Reader(_) => redlock.try_lock_shared(&keys[0]).await?,
-            Self::One(_) | Self::Several(_) | Self::Slot(_) => redlock.try_lock_all(keys).await?,
+            // `Redlock::try_permit` returns a plain guard, which has no slot number.
+            Self::Slot(semaphore) => {
+                let permit = semaphore.try_acquire().await?;
+                return Ok(Some(AcquiredLock::of_permit(permit)));
+            }
         };
-        guard.map(AcquiredLock::of).ok_or(refusal)
+        Ok(guard.map(AcquiredLock::of))
     }
 }
 

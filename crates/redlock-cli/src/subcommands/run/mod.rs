@@ -116,12 +116,13 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
                     max_wait: client.settings.max_wait(),
                     node_timeout: client.settings.node_timeout(),
                 };
-                wait.lock(redlock, &locks).await
+                wait.lock(redlock, &locks).await.map(Some)
             } else {
-                locks.lock(client.settings.max_wait()).await
+                locks.lock(client.settings.max_wait()).await.map(Some)
             };
             let taken = match taken {
-                Ok(taken) => taken,
+                Ok(Some(taken)) => taken,
+                Ok(None) => return Err(skipping.held_failure(redlock, kind, &keys, None).await),
                 Err(error) => {
                     return Err(skipping
                         .failure_from_error(redlock, kind, &keys, error)

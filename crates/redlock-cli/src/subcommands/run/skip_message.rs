@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redlock_console::output::{setting, short};
 use redlock_console::{Audience, Exit, Failure, clock, quote};
-use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
+use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock};
 
 use super::locks::LockKind;
 use crate::holder_format;
@@ -39,8 +39,7 @@ impl SkipContext {
         self.same_run_window().is_some_and(|same| before > same)
     }
 
-    /// Converts the error of a failed attempt into a [`Failure`]. If another owner holds the lock,
-    /// the message names that owner where possible.
+    /// Converts the error of a failed attempt into a [`Failure`].
     pub(super) async fn failure_from_error(
         &self,
         redlock: &Redlock,
@@ -48,13 +47,31 @@ impl SkipContext {
         keys: &[String],
         error: LockError,
     ) -> Failure {
-        let LockError::Contended {
-            resource, taken, ..
-        } = error.reason()
-        else {
+        if !error.is_contended() {
             return error.into();
+        }
+        let waited = if let LockError::Timeout { max_wait, .. } = error {
+            Some(max_wait)
+        } else {
+            None
         };
-        let found = inspect_locks(redlock, kind, keys).await;
+        self.held_failure(redlock, kind, keys, waited).await
+    }
+
+    /// Builds the failure for a lock that another owner holds. The message names that owner where
+    /// possible.
+    pub(super) async fn held_failure(
+        &self,
+        redlock: &Redlock,
+        kind: LockKind,
+        keys: &[String],
+        waited: Option<Duration>,
+    ) -> Failure {
+        let mut keys = keys.to_vec();
+        keys.sort_unstable();
+        keys.dedup();
+        let resource = keys.join(", ");
+        let found = inspect_locks(redlock, kind, &keys).await;
         if let Some(data) = found.iter().find(|lock| lock.is_other_data()) {
             return Failure::OtherData {
                 key: data.resource().to_owned(),
@@ -71,7 +88,7 @@ impl SkipContext {
             }) if holder.ended().is_some() => format!(
                 "{}; nothing was run. To rerun the job now, run `{freed_by}`, and then repeat \
                  this command without --hold-at-least",
-                describe_holders(kind, &found, taken)
+                describe_holders(kind, &found)
             ),
             Some(Blocker {
                 holder,
@@ -80,7 +97,7 @@ impl SkipContext {
             }) if holder.remaining().is_none() => format!(
                 "{}; nothing was run. If the key is application data, rename the lock. Otherwise \
                  remove the key with `{freed_by}`",
-                describe_holders(kind, &found, taken)
+                describe_holders(kind, &found)
             ),
             Some(Blocker {
                 holder,
@@ -94,12 +111,10 @@ impl SkipContext {
                 short(holder.held().unwrap_or_default())
             ),
             _ => {
-                let waited = if let LockError::Timeout { max_wait, .. } = &error {
-                    format!(" after waiting {}", setting(*max_wait))
-                } else {
-                    String::new()
-                };
-                let held = describe_holders(kind, &found, taken);
+                let waited = waited.map_or_else(String::new, |time| {
+                    format!(" after waiting {}", setting(time))
+                });
+                let held = describe_holders(kind, &found);
                 format!("{held}{waited}; try again later, or allow more time with --wait")
             }
         };
@@ -175,7 +190,7 @@ fn is_held_by_readers(lock: &Inspection) -> bool {
 }
 
 /// Describes the holders in a phrase that follows the lock's name, such as "is held by ...".
-fn describe_holders(kind: LockKind, found: &[Inspection], taken: &[Taken]) -> String {
+fn describe_holders(kind: LockKind, found: &[Inspection]) -> String {
     let another = || "is held by another owner".to_owned();
     match (kind, found) {
         (LockKind::Slots(slots), _) => format!(
@@ -193,11 +208,16 @@ fn describe_holders(kind: LockKind, found: &[Inspection], taken: &[Taken]) -> St
                 (None, _) => another(),
             }
         }
-        // With several keys, the nodes' replies name the keys that are held.
-        (LockKind::Exclusive | LockKind::Shared, _) if !taken.is_empty() => {
-            let taken: Vec<_> = taken.iter().map(ToString::to_string).collect();
-            format!("is partly or fully held: {}", taken.join(", "))
+        (LockKind::Exclusive | LockKind::Shared, _) => {
+            let held = found.iter().filter_map(|lock| {
+                let holder = holder_format::current_holders(lock).pop()?;
+                Some(format!("{:?} by {:?}", lock.resource(), holder.owner()))
+            });
+            let held: Vec<_> = held.collect();
+            if held.is_empty() {
+                return another();
+            }
+            format!("is partly or fully held: {}", held.join(", "))
         }
-        (LockKind::Exclusive | LockKind::Shared, _) => another(),
     }
 }

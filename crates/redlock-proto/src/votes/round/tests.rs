@@ -180,3 +180,21 @@ fn a_lock_is_in_doubt_until_a_quorum_has_granted_or_cannot_have_the_key() {
         assert_eq!(round.is_in_doubt(), !is_certain, "{votes:?}");
     }
 }
+
+#[test]
+fn a_vote_is_split_if_we_have_a_grant_and_no_rival_has_a_quorum() {
+    use Vote::{Denied, Granted, Unknown};
+    for (votes, rival, is_split) in [
+        ([Granted, Denied, Denied], 1, true),
+        ([Granted, Denied, Unknown], 1, true),
+        ([Granted, Denied, Denied], 2, false),
+        ([Denied, Denied, Denied], 1, false),
+        ([Granted, Unknown, Unknown], 0, false),
+    ] {
+        let mut round = Round::new(Quorum::majority(3));
+        for (node, vote) in votes.into_iter().enumerate() {
+            round.handle_vote(NodeId(node), vote);
+        }
+        assert_eq!(round.is_split_vote(rival), is_split, "{votes:?} {rival}");
+    }
+}

@@ -1,0 +1,105 @@
+use super::*;
+
+const NODE_TIMEOUT: Duration = ms(250);
+const SPLIT: TryFailure = TryFailure::SplitVote { slot: Some(3) };
+/// The random number that yields half of a backoff's limit.
+const HALF: u64 = 1 << 63;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn at(millis: u64) -> Moment {
+    Moment::default() + ms(millis)
+}
+
+fn started(kind: TryKind) -> TryState<&'static str> {
+    let mut state = TryState::new(kind, NODE_TIMEOUT, NODE_TIMEOUT, at(0));
+    state.start_attempt(at(0));
+    state
+}
+
+#[test]
+fn the_step_after_a_failure_depends_on_the_kind_of_try() {
+    let retry = TryStep::Pause(ms(10));
+    let query = TryStep::QueryHolder;
+    for (kind, expected) in [
+        (TryKind::Bounded, [retry, TryStep::GiveUp, TryStep::GiveUp]),
+        (TryKind::Confirmed, [query, query, TryStep::GiveUp]),
+        (TryKind::TokenLock, [query, query, retry]),
+    ] {
+        let steps = [SPLIT, TryFailure::Refused, TryFailure::Outage]
+            .map(|failure| started(kind).handle_failed(failure, "", at(10), HALF));
+        assert_eq!(steps, expected, "{kind:?}");
+    }
+}
+
+#[test]
+fn only_the_retry_of_a_split_vote_skips_the_queue() {
+    let direct = TryAttempt::Direct {
+        limit: NODE_TIMEOUT,
+        slot: Some(3),
+    };
+    let queued = TryAttempt::BehindWaiters(NODE_TIMEOUT);
+    for (failure, retry) in [(SPLIT, direct), (TryFailure::Refused, queued)] {
+        let mut state = started(TryKind::Confirmed);
+        state.handle_failed(failure, "", at(10), HALF);
+        assert_eq!(state.start_attempt(at(20)), TryStep::Attempt(retry));
+    }
+}
+
+#[test]
+fn a_bounded_try_doubles_its_backoff_and_ends_within_its_limit() {
+    let mut state = started(TryKind::Bounded);
+    let mut now = at(10);
+    let mut pauses = Vec::new();
+    while let TryStep::Pause(pause) = state.handle_failed(SPLIT, "", now, HALF) {
+        pauses.push(pause.as_millis());
+        now = now + pause;
+        let limit = now.until(at(250));
+        let retry = TryAttempt::Direct {
+            limit,
+            slot: Some(3),
+        };
+        assert_eq!(state.start_attempt(now), TryStep::Attempt(retry));
+        now = now + ms(10);
+    }
+    assert_eq!(pauses, [10, 20, 40, 62, 28, 9]);
+    assert!(now <= at(250));
+}
+
+#[test]
+fn a_retry_that_is_cut_short_does_not_report_an_outage() {
+    for (kind, expected) in [(TryKind::Bounded, "split"), (TryKind::Confirmed, "outage")] {
+        let mut state = started(kind);
+        state.handle_failed(SPLIT, "split", at(10), HALF);
+        state.start_attempt(at(20));
+        state.handle_failed(TryFailure::Outage, "outage", at(250), HALF);
+        assert_eq!(state.into_error(), expected);
+    }
+}
+
+#[test]
+fn only_a_free_token_lock_is_retried_beyond_the_limit() {
+    for (kind, occupancy, now, expected) in [
+        (TryKind::Confirmed, Occupancy::Held, 20, TryStep::Held),
+        (
+            TryKind::Confirmed,
+            Occupancy::Unknown,
+            20,
+            TryStep::Pause(ms(2)),
+        ),
+        (TryKind::Confirmed, Occupancy::Free, 250, TryStep::GiveUp),
+        (TryKind::TokenLock, Occupancy::Unknown, 250, TryStep::GiveUp),
+        (
+            TryKind::TokenLock,
+            Occupancy::Free,
+            9_998,
+            TryStep::Pause(ms(1)),
+        ),
+        (TryKind::TokenLock, Occupancy::Free, 10_000, TryStep::GiveUp),
+    ] {
+        let step = started(kind).handle_occupancy(occupancy, at(now), HALF);
+        assert_eq!(step, expected, "{kind:?} {occupancy:?} {now}");
+    }
+}

@@ -1,0 +1,68 @@
+//! The loop of every acquisition that does not wait for a holder. It executes the steps that
+//! `TryState` returns.
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+
+use crate::error::LockError;
+use crate::lease::{Coordinator, LockRequest, SharedLease, try_once};
+use crate::protocol::{TryKind, TryState, TryStep};
+
+/// Why a try did not get the lock.
+pub(crate) enum TryError {
+    /// The nodes have confirmed that the lock has a holder.
+    Held(LockError),
+    Failed(LockError),
+}
+
+/// Acquires the lock if it is free. The time limit is `node_timeouts` times the node timeout.
+///
+/// # Cancel safety
+///
+/// Cancel safe. When the future is dropped, every node that may hold the key gets a release.
+pub(crate) async fn try_acquire(
+    coordinator: &Arc<Coordinator>,
+    request: &LockRequest<'_>,
+    kind: TryKind,
+    node_timeouts: u32,
+) -> Result<Arc<SharedLease>, TryError> {
+    let Coordinator { nodes, drain, .. } = &**coordinator;
+    let node_timeout = nodes.settings.node_timeout();
+    let began = nodes.now();
+    let mut state = TryState::new(kind, node_timeout * node_timeouts, node_timeout, began);
+    let mut step = state.start_attempt(began);
+    loop {
+        step = match step {
+            TryStep::Attempt(how) => match try_once(coordinator, request, how).await {
+                Ok(lease) => return Ok(lease),
+                Err(failure) => {
+                    let Some(cause) = failure.retryable_cause() else {
+                        return Err(TryError::Failed(failure.error));
+                    };
+                    state.handle_failed(cause, failure.error, nodes.now(), nodes.random_u64())
+                }
+            },
+            TryStep::QueryHolder => {
+                let occupancy = nodes.query_occupancy(request.claim).await;
+                state.handle_occupancy(occupancy, nodes.now(), nodes.random_u64())
+            }
+            TryStep::Pause(pause) => {
+                drain
+                    .interrupt(sleep(pause))
+                    .await
+                    .map_err(TryError::Failed)?;
+                state.start_attempt(nodes.now())
+            }
+            TryStep::Held => return Err(TryError::Held(state.into_error())),
+            TryStep::GiveUp => return Err(TryError::Failed(state.into_error())),
+        };
+    }
+}
+
+impl From<TryError> for LockError {
+    fn from(error: TryError) -> Self {
+        let (TryError::Held(error) | TryError::Failed(error)) = error;
+        error
+    }
+}
