@@ -1,17 +1,12 @@
-//! The holder's operations that change the keys of a held lease: extend, downgrade and leave.
+//! The holder's operations that change the keys of a held lease: extend and downgrade.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use futures::future::FutureExt as _;
 
 use super::loss_errors::{already_ended_error, extend_error};
 use super::shared_lease::SharedLease;
-use crate::error::{ExtendError, Released};
-use crate::node::{extend, leave_to_expire};
-use crate::protocol::Decision;
-use crate::types::{Claim, EndedLabel, KeySet, LeaderLabel, LockValue, Token, Ttl};
-use crate::wait::NotifyTargets;
+use crate::error::ExtendError;
+use crate::node::extend;
+use crate::types::{Claim, Ttl};
 
 impl SharedLease {
     /// Extends our keys to `ttl` from now, on every connected node.
@@ -76,90 +71,5 @@ impl SharedLease {
         self.coordinator
             .queues
             .update(|local| local.handle_downgraded(&key));
-    }
-
-    /// Ends the lease, but keeps the lock taken until `at_least` after its acquisition. The keys
-    /// stay on the nodes and expire at that time.
-    ///
-    /// # Cancel safety
-    ///
-    /// When the future is dropped, keys may be removed or expire earlier.
-    pub(crate) async fn leave_to_expire(
-        &self,
-        at_least: Duration,
-        exit_code: Option<u8>,
-    ) -> Result<(), ExtendError> {
-        let nodes = &self.coordinator.nodes;
-        let claim = self.claim();
-        let (now, deadline) = self
-            .now_and_deadline()
-            .ok_or_else(|| already_ended_error(nodes, claim))?;
-        let rest = now.until(self.lock_state().state.held_since() + at_least);
-        if rest.is_zero() {
-            return match self.release().await {
-                Ok(Released::AlreadyExpired) => Err(already_ended_error(nodes, claim)),
-                // An unconfirmed release continues in the background.
-                Ok(Released::InTime) | Err(_) => Ok(()),
-            };
-        }
-        // Rounded up to whole milliseconds.
-        let rest = Ttl::from_duration(rest + Duration::from_nanos(999_999));
-        self.lock_state().state.begin_extension(rest, now);
-        if !self.end_by_holder() {
-            return Err(already_ended_error(nodes, claim));
-        }
-        // Wait until any renewal in progress is queued. If it were queued after the command below,
-        // which sets the final expiry, it would reset the keys to their full TTL.
-        self.coordinator.schedule.wait_for_check();
-        let stays = self.ended_token(exit_code);
-        let leave = leave_to_expire(claim, &self.token, &stays, rest);
-        let mut fanout = nodes.fan_out(nodes.settings.quorum.all_nodes(), |node, link| {
-            // Complete the command even if this future is dropped. Otherwise the lock would stay
-            // taken for its full TTL.
-            let answer = link.mux.send(leave.clone()).shared();
-            nodes.node(node).detach_reply(answer.clone());
-            answer
-        });
-        // Wake the next waiter of this process, so that it learns the new expiry time.
-        let queues = &self.coordinator.queues;
-        let handed_over = queues.update(|local| local.promise_hand_over(claim));
-        queues.handle_released(claim, handed_over, &NotifyTargets::NOBODY);
-        let limit = nodes.settings.node_timeout();
-        let round = fanout.wait_until_won_or_denied(limit, |_, _| {}).await;
-        if round.decision() == Decision::Won {
-            return Ok(());
-        }
-        let mut left = Some(nodes.now().until(deadline));
-        if round.is_denied() {
-            self.record_loss_after_end(fanout.votes.clone());
-            // The lock is lost. Release the keys that remain on some nodes, which would otherwise
-            // stay taken.
-            self.release_keys(
-                &stays,
-                &queues.notify_targets(claim, claim.all_keys()),
-                KeySet::EMPTY,
-            );
-            left = None;
-        }
-        Err(extend_error(nodes, claim, left, fanout.votes))
-    }
-
-    /// Returns the value that the keys keep after [`leave_to_expire`](Self::leave_to_expire). Its
-    /// label records when and how the work ended. If the holder was an elected leader, the new
-    /// label also stops it from appearing as the leader.
-    fn ended_token(&self, exit_code: Option<u8>) -> Token {
-        if self.claim().is_shared() {
-            // A reader's entry in the set of readers stays unchanged.
-            return self.token.clone();
-        }
-        let nodes = &self.coordinator.nodes;
-        let value = LockValue::new(self.token.as_bytes());
-        let owner = value.label().filter(|it| LeaderLabel::parse(it).is_none());
-        let ended = EndedLabel {
-            at_ms: nodes.env.wall_micros() / 1000,
-            exit_code,
-            owner: owner.unwrap_or(&nodes.settings.owner),
-        };
-        self.token.with_label(&ended.to_string())
     }
 }

@@ -230,6 +230,9 @@ impl Guard {
     /// this on a read lock, it blocks writers, but not other readers. A leader that calls this
     /// stops leading, and no other candidate leads until the time has passed.
     ///
+    /// The call normally takes one round trip. While too few nodes reply, it retries until the
+    /// lease's [deadline](Self::deadline), so it can take up to one TTL.
+    ///
     /// After this call, the lock no longer depends on the client.
     /// [`shutdown`](crate::Redlock::shutdown) does not release it, and the process may exit.
     ///
@@ -237,8 +240,7 @@ impl Guard {
     ///
     /// - [`ExtendError::Lost`]: the lease had already ended, so other clients may have held the
     ///   lock.
-    /// - [`ExtendError::NoQuorum`]: too few nodes replied; the lock may be free as soon as the old
-    ///   deadline has passed.
+    /// - [`ExtendError::NoQuorum`]: too few nodes replied by the deadline, so the lock may be free.
     /// - [`ExtendError::Invalid`]: `at_least` is too long. The lock is released.
     ///
     /// # Cancel safety

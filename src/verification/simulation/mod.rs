@@ -28,6 +28,7 @@ mod fleet_scenarios;
 mod follow_up_faults;
 mod idle_scenarios;
 mod inject;
+mod leave_scenarios;
 mod liveness_oracle;
 mod locks;
 mod lost_writes;

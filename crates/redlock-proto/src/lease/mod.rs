@@ -1,8 +1,9 @@
 //! The lease protocol, without IO: the state machine in `state.rs`, and the rules for clock drift,
-//! fencing tokens, renewal timing and wall clock checks.
+//! fencing tokens, renewal timing, leaving keys to expire, and wall clock checks.
 
 pub(crate) mod drift;
 pub(crate) mod fencing;
+pub(crate) mod leave;
 pub(crate) mod renewal;
 pub(crate) mod state;
 pub mod wall_clock_check;

@@ -202,7 +202,7 @@ fn leave_taken(redis: &mut Redis<'_>) -> Reply {
     let (keys, semaphore) = redis.keys.split_at(redis.keys.len() - slots.len());
     let now = now_millis(redis);
     let mut leave = |key: &Vec<u8>| {
-        if is_owned_by(redis, key, owner) {
+        if is_owned_by(redis, key, owner) || is_owned_by(redis, key, stays) {
             redis.call(&[b"SET", key, stays, b"PX", ttl]);
         } else if call_for_strings(redis, &[b"ZSCORE", key, owner]).is_empty() {
             return b'0';

@@ -1,5 +1,6 @@
 -- Keeps a lock taken after its lease has ended: sets the TTL of its keys to an exact value, even if
--- that shortens it.
+-- that shortens it. A key that already has the new value is the owner's too, so that a call whose
+-- reply was lost can be repeated.
 --
 -- KEYS[i]  the keys of the lock; for a semaphore, the slot and then the semaphore's key
 -- ARGV[1]  time to live, in milliseconds
@@ -16,7 +17,7 @@ for i, key in ipairs(KEYS) do
     if value == ARGV[4] and redis.call('PTTL', key) < ttl then
       redis.call('PEXPIRE', key, ARGV[1])
     end
-  elseif value == ARGV[2] then
+  elseif value == ARGV[2] or value == ARGV[3] then
     -- When out of memory, a server refuses SET and ZADD unless the script has already written.
     redis.call('PEXPIRE', key, ARGV[1])
     redis.call('SET', key, ARGV[3], 'PX', ARGV[1])

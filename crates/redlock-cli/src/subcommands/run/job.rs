@@ -104,7 +104,7 @@ impl Job<'_> {
         if at_least.is_zero() || !(status.success() || after_failure) {
             return self.release_lock(status).await;
         }
-        self.leave_lock_to_expire(status).await
+        self.leave_lock_to_expire(status, events).await
     }
 
     /// Waits until the command and its descendants have exited, or have proved impossible to kill.
@@ -234,8 +234,12 @@ impl Job<'_> {
     }
 
     /// Stops renewing the lock, and leaves its keys on the nodes until `--hold-at-least` has
-    /// elapsed.
-    async fn leave_lock_to_expire(self, status: ExitStatus) -> Result<Exit, Failure> {
+    /// elapsed. During an outage that can take up to a TTL, so a signal ends the retries.
+    async fn leave_lock_to_expire(
+        self,
+        status: ExitStatus,
+        events: &mut ProcessEvents,
+    ) -> Result<Exit, Failure> {
         let Self {
             guard,
             minimum_hold: MinimumHold { at_least, .. },
@@ -243,22 +247,26 @@ impl Job<'_> {
         } = self;
         let key = guard.resource().to_owned();
         let exit = Exit::of_command(status);
-        match guard.leave_with_exit_code(at_least, exit.code()).await {
-            Ok(()) => {}
-            Err(ExtendError::Lost { .. }) => {
-                return Err(Failure::LockLost {
-                    key,
-                    command: status,
-                    loss: None,
-                });
-            }
-            Err(error) => {
-                let time = setting(at_least);
-                client.report.notice(format_args!(
-                    "warning: {key:?} should stay held for {time}, but may expire earlier: {error}"
-                ));
-            }
-        }
+        let interrupted = async {
+            events.next_terminating_signal().await;
+            // Healthy nodes still get the time to confirm.
+            sleep(client.settings.node_timeout()).await;
+        };
+        let reason = tokio::select! {
+            biased;
+            left = guard.leave_with_exit_code(at_least, exit.code()) => match left {
+                Ok(()) => return Ok(exit),
+                Err(ExtendError::Lost { .. }) => {
+                    return Err(Failure::LockLost { key, command: status, loss: None });
+                }
+                Err(error) => error.to_string(),
+            },
+            () = interrupted => "a signal arrived before enough nodes had replied".to_owned(),
+        };
+        let time = setting(at_least);
+        client.report.notice(format_args!(
+            "warning: {key:?} should stay held for {time}, but may expire earlier: {reason}"
+        ));
         Ok(exit)
     }
 

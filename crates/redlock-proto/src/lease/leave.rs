@@ -1,0 +1,114 @@
+//! The state machine of `leave`: after a lease has ended, its keys get a final expiry.
+//!
+//! If that fails, the lock is free once the lease's TTL has passed, and a periodic job may run
+//! twice. So the command is retried for as long as the keys are known to exist. It is idempotent,
+//! and never creates a key.
+
+use std::time::Duration;
+
+use crate::types::{Moment, NodeId, Ttl};
+use crate::{Decision, NodeSet, Quorum, Round, Vote};
+
+/// The interval between retries. They are cheap: nothing is sent to a node that is disconnected, or
+/// that still owes a reply.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The progress of one `leave`.
+#[derive(Clone, Debug)]
+pub struct LeaveState {
+    /// The votes of all tries. Grants and denials are final.
+    round: Round,
+    /// When the keys are to expire.
+    expiry: Moment,
+    /// The last deadline of the lease.
+    deadline: Moment,
+    give_up_at: Moment,
+    send_at: Moment,
+}
+
+/// The next action of a `leave`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaveStep {
+    /// Ask these nodes to let the keys expire after this time.
+    Send(NodeSet, Ttl),
+    /// Wait for the next reply, at most until this time.
+    Wait(Moment),
+    Done(LeaveOutcome),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaveOutcome {
+    /// A quorum keeps the keys until the expiry.
+    Kept,
+    /// The expiry has come while the lease still protected the lock. The keys need a release.
+    Elapsed,
+    /// Too few nodes have our keys to form a quorum.
+    Lost,
+    /// Too few nodes have replied by the lease's deadline.
+    Unconfirmed,
+}
+
+impl LeaveState {
+    pub fn new(
+        quorum: Quorum,
+        expiry: Moment,
+        deadline: Moment,
+        node_timeout: Duration,
+        now: Moment,
+    ) -> Self {
+        Self {
+            round: Round {
+                outstanding: NodeSet::EMPTY,
+                ..Round::new(quorum)
+            },
+            expiry,
+            deadline,
+            // However little time is left, the nodes get a node timeout to reply.
+            give_up_at: expiry.min(deadline).max(now + node_timeout),
+            send_at: now,
+        }
+    }
+
+    /// Handles the reply of `node`. The vote of a disconnected node is unknown.
+    pub fn handle_vote(&mut self, node: NodeId, vote: Vote) {
+        self.round.handle_vote(node, vote);
+    }
+
+    pub fn next_step(&mut self, now: Moment) -> LeaveStep {
+        if let Some(outcome) = self.outcome(now) {
+            return LeaveStep::Done(outcome);
+        }
+        if now < self.send_at {
+            return LeaveStep::Wait(self.send_at.min(self.give_up_at));
+        }
+        self.send_at = now + RETRY_INTERVAL;
+        // A retry after the expiry could mistake keys that have duly expired for a loss.
+        if self.expiry <= now {
+            return LeaveStep::Wait(self.give_up_at);
+        }
+        let round = &mut self.round;
+        let undecided = round.asked.without(round.granted).without(round.denied);
+        let nodes = undecided.without(round.outstanding);
+        round.outstanding = undecided;
+        // Rounded up to whole milliseconds.
+        let ttl = now.until(self.expiry) + Duration::from_nanos(999_999);
+        LeaveStep::Send(nodes, Ttl::from_duration(ttl))
+    }
+
+    fn outcome(&self, now: Moment) -> Option<LeaveOutcome> {
+        if self.round.decision() == Decision::Won {
+            Some(LeaveOutcome::Kept)
+        } else if self.round.is_denied() {
+            Some(LeaveOutcome::Lost)
+        } else if now < self.give_up_at {
+            None
+        } else if self.expiry <= self.deadline {
+            Some(LeaveOutcome::Elapsed)
+        } else {
+            Some(LeaveOutcome::Unconfirmed)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
