@@ -54,7 +54,9 @@ pub(super) fn register_lease(
     coordinator.nodes.spawn(renewer.run());
     // If the runtime has ended, `spawn` has dropped the renewer, which has ended this lease and
     // closed the schedule. Report that to the caller.
-    coordinator.check_not_shut_down()
+    coordinator
+        .check_not_shut_down()
+        .inspect_err(|_| lease.handle_guard_dropped())
 }
 
 /// The state of the renewer task. It does not keep its client alive.

@@ -358,6 +358,16 @@ impl SharedLease {
         }
     }
 
+    /// Like [`end`](Self::end), for a holder that is gone. Also releases the keys that the end of
+    /// the runtime has left in place for this holder.
+    pub(crate) fn handle_guard_dropped(&self) {
+        self.end(EndReason::Released);
+        let needs_release = self.lock_state().state.handle_guard_dropped();
+        if needs_release {
+            self.release_and_wake(EndReason::RuntimeEnded);
+        }
+    }
+
     /// Ends the lease on behalf of its holder. If this returns `true`, the caller must release the
     /// keys or leave them to expire. Returns `false` if the lease had already ended or was lost.
     pub(super) fn end_by_holder(&self) -> bool {

@@ -11,7 +11,6 @@ use super::lease::{Lease, deadline_from_remaining};
 use crate::config::ensure_in_range;
 use crate::error::{ExtendError, LockError, Loss, ReleaseError, Released};
 use crate::lease::SharedLease;
-use crate::protocol::EndReason;
 use crate::types::{FencingToken, Resource};
 
 /// The maximum time for which [`Guard::leave`] keeps a lock taken after its guard is gone. A year
@@ -24,6 +23,9 @@ const LEAVE_DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 /// Dropping the guard releases the lock in the background: a task of the client sends the release,
 /// and repeats it as long as the key could still be on a node. [`release`](Guard::release) also
 /// waits for the confirmation.
+///
+/// A guard that outlives the client's runtime reports a loss at once. Its keys stay on the nodes
+/// until they expire, so that a step in progress is still protected up to the last deadline.
 ///
 /// The lease expires at its deadline even if the guard still exists. If your process is paused
 /// beyond the deadline, it continues afterwards without the lock, and no lock service can prevent
@@ -429,7 +431,7 @@ pub(super) use is_a_guard;
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.held.end(EndReason::Released);
+        self.held.handle_guard_dropped();
     }
 }
 

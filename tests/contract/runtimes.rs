@@ -231,8 +231,8 @@ enum Place {
     Main,
     /// In a task, which the runtime drops behind the tasks of the client.
     Task,
-    /// Outside. Their leases end with the runtime.
-    Outside,
+    /// In a task that was spawned before the tasks of the client.
+    OlderTask,
 }
 
 /// Holds locks in runtimes that end, and takes each of them in another runtime then. Their TTL is longer than any
@@ -244,10 +244,15 @@ fn end_with_locks(
 ) {
     let guest = runtime();
     let other = guest.block_on(terms().connect()).unwrap();
-    for place in [Place::Main, Place::Task, Place::Outside] {
+    for place in [Place::Main, Place::Task, Place::OlderTask] {
         for home in homes {
             let home = home();
-            let (redlock, outside) = home.block_on(async {
+            let redlock = home.block_on(async {
+                let (older_task, receiver) = tokio::sync::oneshot::channel();
+                tokio::spawn(async move {
+                    let _guards = receiver.await;
+                    std::future::pending::<()>().await;
+                });
                 let redlock = terms().connect().await.unwrap();
                 let guards = hold_each_kind(&redlock).await;
                 match place {
@@ -256,9 +261,9 @@ fn end_with_locks(
                         std::future::pending::<()>().await;
                         drop(guards);
                     })),
-                    Place::Outside => return (redlock, Some(guards)),
+                    Place::OlderTask => older_task.send(guards).unwrap(),
                 }
-                (redlock, None)
+                redlock
             });
             drop(home);
             ends(&guest, "a lock", async {
@@ -272,7 +277,7 @@ fn end_with_locks(
             };
             let are_closed = || (0..3).all(|node| clients(node) == 1);
             guest.block_on(eventually(SLACK, "the connections are closed", are_closed));
-            drop((redlock, outside));
+            drop(redlock);
         }
     }
 }
@@ -283,6 +288,23 @@ fn end_with_locks(
 fn locks_are_free_when_their_runtime_has_ended() {
     let cluster = servers(3);
     end_with_locks(&cluster, &[on_one_thread, runtime], || builder(&cluster));
+}
+
+/// A thread owns a guard and is writing when `main` returns. The bug: the end of the runtime
+/// released the lock, and another client began to write.
+#[test]
+fn a_guard_that_outlives_its_runtime_reports_the_loss_and_keeps_others_out() {
+    let cluster = servers(3);
+    let guest = runtime();
+    let other = guest.block_on(client(&cluster));
+    for (name, home) in [("one", on_one_thread()), ("several", runtime())] {
+        let redlock = home.block_on(client(&cluster));
+        let guard = hold(&home, &redlock, name);
+        drop(home);
+        assert!(matches!(guard.check(), Err(Loss::RuntimeEnded { .. })));
+        let waiting = other.try_lock(name).max_wait(Duration::from_secs(1));
+        assert!(guest.block_on(waiting).unwrap().is_none());
+    }
 }
 
 /// A program ends without `shutdown`, so the replies to its releases are not read. The bug: the

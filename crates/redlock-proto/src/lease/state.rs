@@ -90,6 +90,9 @@ enum Stage {
     /// Like `Over`, but no node gets a release, because the holder may still be working. The keys
     /// keep other clients out until the last deadline that the holder has seen.
     Abandoned,
+    /// Like `Abandoned`, but only until the holder drops its guard. An ending runtime drops its
+    /// tasks in any order, so only that drop shows whether the holder has outlived the runtime.
+    Orphaned,
 }
 
 /// The next step of an attempt after a quorum has granted the lock.
@@ -122,7 +125,7 @@ pub enum EndReason {
     ShutDown,
     /// The client has stopped waiting for the holder to finish. The keys are left to expire.
     Abandoned,
-    /// The runtime that was to renew the lease has ended.
+    /// The runtime that was to renew the lease has ended. The keys stay while the guard exists.
     RuntimeEnded,
 }
 
@@ -387,7 +390,7 @@ impl LeaseState {
     /// Returns the time until which the lock is exclusively ours. `None` if that time has passed,
     /// or if too many nodes have lost our keys.
     pub fn deadline(&self, now: Moment) -> Option<Moment> {
-        if let Stage::Lost(_) | Stage::Over | Stage::Abandoned = self.stage {
+        if let Stage::Lost(_) | Stage::Over | Stage::Abandoned | Stage::Orphaned = self.stage {
             return None;
         }
         let deadline = self.quorum_deadline(now)?.min(self.hold_until);
@@ -571,12 +574,26 @@ impl LeaseState {
         if self.stage != Stage::Held {
             return lost;
         }
-        self.stage = if reason == EndReason::Abandoned {
-            Stage::Abandoned
-        } else {
-            Stage::Over
+        self.stage = match reason {
+            EndReason::Abandoned => Stage::Abandoned,
+            EndReason::RuntimeEnded => Stage::Orphaned,
+            EndReason::Released
+            | EndReason::MaxHold
+            | EndReason::Expired
+            | EndReason::Denied
+            | EndReason::ShutDown => Stage::Over,
         };
         Some(reason)
+    }
+
+    /// Records that the holder of a lease that had already ended has dropped its guard. Returns
+    /// whether the releases have waited for that, in which case the caller must send them.
+    pub fn handle_guard_dropped(&mut self) -> bool {
+        let is_orphaned = self.stage == Stage::Orphaned;
+        if is_orphaned {
+            self.stage = Stage::Over;
+        }
+        is_orphaned
     }
 
     /// Returns `Some` if `node` needs a release, at most once for each node. After this call, no
@@ -586,7 +603,7 @@ impl LeaseState {
     /// request or never got it. Nodes whose reply was lost are included, as the Redlock
     /// specification requires.
     pub fn take_needed_release(&mut self, node: NodeId) -> Option<SetStatus> {
-        if self.stage == Stage::Abandoned {
+        if let Stage::Abandoned | Stage::Orphaned = self.stage {
             return None;
         }
         self.stage = Stage::Over;
