@@ -43,3 +43,18 @@ fn a_builder_in_a_log_is_one_line_with_its_hosts() {
         r#"Settings { nodes: ["a:6379", "b:6379", "c:6379"], .. }"#
     );
 }
+
+#[test]
+fn a_ttl_beyond_the_quarantine_and_a_drift_that_prevents_renewal_get_warnings() {
+    let seconds = std::time::Duration::from_secs;
+    let warnings = |ttl, floor| {
+        let builder = crate::Redlock::builder().nodes(["redis://a", "redis://b", "redis://c"]);
+        let builder = builder.max_ttl(seconds(60)).ttl(seconds(ttl));
+        let settings = builder.clock_drift_floor(seconds(floor)).settings();
+        settings.unwrap().warnings().concat()
+    };
+    assert_eq!(warnings(20, 1), "");
+    assert!(warnings(21, 1).starts_with("ttl: 21s is above the 20s"));
+    assert_eq!(warnings(7, 4), "");
+    assert!(warnings(7, 5).contains("lost before their renewal after 2.3s"));
+}
