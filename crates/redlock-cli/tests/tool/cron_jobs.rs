@@ -153,7 +153,7 @@ fn a_killed_command_leaves_the_terminal_as_it_was() {
 fn a_watched_list_is_one_screen_that_stays() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-3 nightly", "ready");
-    let _waiter = scene.start("run --set=owner=web-4 nightly -- true");
+    let _waiter = scene.start("run --wait 10m --set=owner=web-4 nightly -- true");
     for subcommand in ["list", "inspect nightly", "doctor --sample=0s"] {
         let mut screen = scene.talk(&format!("{subcommand} --watch"));
         screen.hear("every 2s; press Ctrl-C to exit", 2);
