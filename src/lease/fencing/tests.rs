@@ -465,10 +465,16 @@ async fn names_that_are_used_once_leave_nothing() {
 /// A few names are left, so that the sorted set stays, and nobody locks anything.
 #[tokio::test]
 async fn the_hash_table_of_removed_names_is_freed() {
-    const FILL: &str = "for name = 1, 30050 do redis.call('ZADD', KEYS[1], name, name) end";
+    const FILL: &str =
+        "for name = ARGV[1] + 1, ARGV[1] + 601 do redis.call('ZADD', KEYS[1], name, name) end";
     const FENCES: &str = "redlock-quorum:fences";
     let cluster = LocalCluster::start(1).unwrap();
-    cluster.command(0, &["EVAL", FILL, "1", FENCES]).unwrap();
+    // In steps, because one long script can exceed the command's timeout on a busy machine.
+    for start in (0..30_050).step_by(601) {
+        cluster
+            .command(0, &["EVAL", FILL, "1", FENCES, &start.to_string()])
+            .unwrap();
+    }
     let _redlock = connect(&cluster, 0).await;
     let bytes = || run_command(&cluster, 0, format!("MEMORY USAGE {FENCES}")).int();
     let is_freed = || bytes().unwrap() < 100_000;
