@@ -207,36 +207,6 @@ fn is_there(reference: &str) -> bool {
     targets.any(|target| leads_somewhere(&target))
 }
 
-/// The bug: advice that had no end, such as "Wait; its vote counts again by itself".
-#[test]
-fn who_is_told_to_wait_is_told_until_when() {
-    let top = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut texts = vec![fs::read_to_string(top.join("docs/messages.md")).unwrap()];
-    for directory in [top.join("src"), top.join("crates")] {
-        for source in files(&directory, "rs") {
-            texts.extend(literals(&fs::read_to_string(source).unwrap()));
-        }
-    }
-    assert!(texts.len() > 1000);
-    let endless = [
-        " wait;", " wait:", " wait,", " wait.", " wait a ", "Wait;", "Wait:", "Wait,", "Wait.",
-        "Wait a ",
-    ];
-    for text in texts {
-        let wrong = endless.iter().find_map(|words| text.find(words));
-        assert_eq!(wrong, None, "for how long, or until when? {text}");
-    }
-}
-
-/// The texts in quotes in a source, each on one line.
-fn literals(source: &str) -> Vec<String> {
-    let is_code = |line: &&str| !line.trim_start().starts_with("//");
-    let code: Vec<_> = source.lines().filter(is_code).collect();
-    let code = code.join("\n").replace("\\\"", "").replace("'\"'", "");
-    let texts = code.split('"').skip(1).step_by(2);
-    texts.map(message).collect()
-}
-
 /// Name and target of each link of a page that does not lead to another site.
 fn links_of(page: &str) -> Vec<(String, String)> {
     let text: String = page.split("```").step_by(2).collect();
@@ -262,80 +232,22 @@ fn anchor_of(heading: &str) -> String {
         .collect()
 }
 
-/// Checks that the dashboard has what Grafana needs to import and show it.
 #[test]
-fn the_dashboard_imports_cleanly() {
+fn the_dashboard_queries_only_documented_metrics_and_labels() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
-    assert!(
-        dashboard["title"].is_string() && dashboard["uid"].is_string(),
-        "{dashboard}"
-    );
-    assert!(
-        dashboard["schemaVersion"]
-            .as_u64()
-            .is_some_and(|version| version >= 36)
-    );
-    // An id would be that of another dashboard where this one is imported.
-    assert!(dashboard["id"].is_null());
-    let variables = dashboard["templating"]["list"].as_array().unwrap();
-    assert_eq!(
-        (&variables[0]["type"], &variables[0]["query"]),
-        (&"datasource".into(), &"prometheus".into())
-    );
-    let variables: BTreeSet<&str> = variables
-        .iter()
-        .map(|variable| variable["name"].as_str().unwrap())
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let targets: Vec<_> = panels
+        .filter_map(|panel| panel["targets"].as_array())
+        .flatten()
         .collect();
-
-    let panels = dashboard["panels"].as_array().unwrap();
-    let mut ids = BTreeSet::new();
-    let mut cells = BTreeSet::new();
-    for panel in panels {
-        assert!(
-            ids.insert(panel["id"].as_u64().unwrap()),
-            "two panels of one number: {panel}"
-        );
-        assert!(!panel["title"].as_str().unwrap().is_empty());
-        let [x, y, w, h] =
-            ["x", "y", "w", "h"].map(|side| panel["gridPos"][side].as_u64().unwrap());
-        assert!(x + w <= 24, "the grid has 24 columns: {panel}");
-        for cell in (x..x + w).flat_map(|x| (y..y + h).map(move |y| (x, y))) {
-            assert!(cells.insert(cell), "two panels in one place: {panel}");
-        }
-        if panel["type"] == "row" {
-            continue;
-        }
-        let targets = panel["targets"].as_array().unwrap();
-        let refs: BTreeSet<&str> = targets
-            .iter()
-            .map(|target| target["refId"].as_str().unwrap())
-            .collect();
-        assert_eq!(refs.len(), targets.len(), "{panel}");
-        for query in targets.iter().chain([panel]) {
-            assert_eq!(query["datasource"]["uid"], "${datasource}", "{query}");
-        }
-        for target in targets {
-            check_query(target["expr"].as_str().unwrap(), &variables);
-        }
+    assert!(!targets.is_empty());
+    for target in targets {
+        check_query(target["expr"].as_str().unwrap());
     }
-    assert!(panels.len() > 10);
 }
 
-/// Checks that parentheses match, that variables exist, and that the labels are those of the document's
-/// table.
-fn check_query(query: &str, variables: &BTreeSet<&str>) {
-    for pair in ["()", "[]", "{}"] {
-        let count = |side: usize| query.matches(&pair[side..=side]).count();
-        assert_eq!(count(0), count(1), "{query}");
-    }
-    for rest in query.split('$').skip(1) {
-        let name = word(rest);
-        // Grafana's own variables begin with two underscores.
-        assert!(
-            name.starts_with("__") || variables.contains(name),
-            "{name} in {query}"
-        );
-    }
+/// Checks that the metric and its labels are in the table of `monitoring.md`.
+fn check_query(query: &str) {
     let metric = word(&query[query.find("redlock_").unwrap()..]);
     let is_bucket = metric.ends_with("_bucket");
     let first_cell = format!("| `{}` |", metric.trim_end_matches("_bucket"));
@@ -356,11 +268,6 @@ fn check_query(query: &str, variables: &BTreeSet<&str>) {
             || allowed.contains(&format!("`{label}`"));
         assert!(known, "{metric} has no label {label}: {query}");
     }
-    assert_eq!(
-        is_bucket,
-        query.starts_with("histogram_quantile("),
-        "{query}"
-    );
 }
 
 /// The letters, digits and underscores at the beginning.

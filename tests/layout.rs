@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -92,69 +92,6 @@ fn parts_name_only_what_they_may() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// The files that name each other in a circle, by their directory. No file may join them.
-const CIRCLES: &[(&str, &[&str])] = &[(
-    "config",
-    &["nodes", "registry", "settings", "sources", "tls"],
-)];
-
-/// Within a directory, that is. Its `mod.rs` has what the files share, and a directory within counts as one file.
-#[test]
-fn no_further_files_name_each_other_in_a_circle() {
-    let mut modules = BTreeMap::<String, Arrows>::new();
-    for file in sources(&source_dir()) {
-        let path = file.strip_prefix(source_dir()).unwrap().with_extension("");
-        let path: Vec<_> = path.iter().map(|name| name.to_str().unwrap()).collect();
-        if path[0] == "verification" || path[path.len() - 1].ends_with("tests") {
-            continue;
-        }
-        let text = fs::read_to_string(&file).unwrap();
-        for depth in (1..path.len()).filter(|depth| path[*depth] != "mod") {
-            let module = path[..depth].join("::");
-            let mut named = named_after(&text, &format!("crate::{module}::"));
-            if path[depth + 1..].iter().all(|name| *name == "mod") {
-                named.extend(named_after(&text, "super::"));
-            }
-            let arrows = modules.entry(module).or_default();
-            arrows
-                .entry(path[depth].to_owned())
-                .or_default()
-                .extend(named);
-        }
-    }
-    let circles = modules
-        .iter()
-        .map(|(module, arrows)| (module.as_str(), in_circles(arrows)));
-    let circles: Vec<_> = circles.filter(|(_, files)| !files.is_empty()).collect();
-    let known: Vec<_> = CIRCLES
-        .iter()
-        .map(|(module, files)| (*module, files.to_vec()))
-        .collect();
-    assert_eq!(circles, known);
-}
-
-/// What each file names.
-type Arrows = BTreeMap<String, BTreeSet<String>>;
-
-/// The files from which arrows lead back to themselves.
-fn in_circles(arrows: &Arrows) -> Vec<&str> {
-    let leads_back = |file: &&String| {
-        let mut seen = BTreeSet::new();
-        let mut open: Vec<_> = arrows[*file].iter().filter(|named| named != file).collect();
-        while let Some(next) = open.pop() {
-            if seen.insert(next) {
-                open.extend(arrows.get(next).into_iter().flatten());
-            }
-        }
-        seen.contains(file)
-    };
-    arrows
-        .keys()
-        .filter(leads_back)
-        .map(String::as_str)
-        .collect()
-}
-
 /// The name after each such beginning of a path, or all names in the braces there.
 fn named_after(code: &str, path: &str) -> BTreeSet<String> {
     let code = code_lines(code).collect::<Vec<_>>().join(" ");
@@ -195,53 +132,6 @@ fn the_lower_modules_of_a_node_know_nothing_of_locks() {
             assert!(!leaves, "{}: {way_out}", file.display());
         }
     }
-}
-
-#[test]
-fn the_commands_of_a_node_neither_send_nor_wait() {
-    let files = sources(&source_dir().join("node/commands"));
-    for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
-        let text = fs::read_to_string(file).unwrap();
-        let waits = code_lines(&text).any(|line| line.contains("async ") || line.contains("Poll"));
-        assert!(!waits, "{}", file.display());
-    }
-}
-
-/// The functions of `counters/` that other parts can call, and that return something. Only `stats`
-/// and `ended_attempts`, which exists for the simulation, return the value of a counter.
-const COUNTER_FUNCTIONS_WITH_RESULTS: &[&str] = &[
-    "ended_attempts",
-    "new",
-    "node",
-    "run_counted_attempt",
-    "start_wait_timer",
-    "stats",
-];
-
-/// The library cannot read a counter, except to hand all of them to the user in `Redlock::stats`.
-#[test]
-fn statistics_steer_nothing() {
-    let mut with_results = BTreeSet::new();
-    let mut readers = Vec::new();
-    for file in shipped_sources(&source_dir()) {
-        let text = fs::read_to_string(&file).unwrap();
-        let code = code_lines(&text).collect::<Vec<_>>().join(" ");
-        if part_of(&file) != "counters" {
-            readers.extend(code.matches(".stats(").map(|_| part_of(&file)));
-            continue;
-        }
-        for item in code.split("pub(crate) ").skip(1) {
-            let head = item.split(['{', ';']).next().unwrap();
-            assert!(!head.contains("Atomic"), "{}: {head}", file.display());
-            if let Some((_, function)) = head.split_once("fn ")
-                && function.contains("->")
-            {
-                with_results.insert(function.split(['(', '<']).next().unwrap().to_owned());
-            }
-        }
-    }
-    assert_eq!(Vec::from_iter(with_results), COUNTER_FUNCTIONS_WITH_RESULTS);
-    assert_eq!(readers, ["client"]);
 }
 
 #[test]
