@@ -1,0 +1,92 @@
+//! Draining a client, and shutting it down.
+
+use std::time::Duration;
+
+use super::Redlock;
+use crate::error::Drained;
+#[cfg(doc)]
+use crate::{Guard, LockError};
+
+/// # Shutting down
+impl Redlock {
+    /// Stops the client gracefully: refuses further locks, and gives the holders at most `timeout`
+    /// to finish their work. Call this on SIGTERM. No [`shutdown`](Self::shutdown) is needed
+    /// afterwards.
+    ///
+    /// 1. New acquisitions, waits and campaigns fail at once with [`LockError::ShutDown`]. An
+    ///    attempt that is already in flight first waits for its replies, for at most
+    ///    `node_timeout`. Even code that already holds a lock cannot acquire another one.
+    /// 2. [`Guard::is_draining`] turns true, which asks the holders to finish. Their locks are
+    ///    renewed until their guards are released or dropped.
+    /// 3. When no lock is held any more, the call waits for the nodes to confirm the releases, as
+    ///    `shutdown` does, and returns [`Drained::InTime`].
+    ///
+    /// At the timeout, the remaining guards report [`Loss::ShutDown`](crate::Loss::ShutDown), and
+    /// the result is [`Drained::TimedOut`]. Their locks are **not released**, because the work may
+    /// still be running: other clients get them when the keys expire, after at most one TTL.
+    ///
+    /// The call waits for locks to be released, not for your tasks to finish. If your tasks do more
+    /// work after releasing their locks, await them too.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, the client keeps refusing new locks and renewing the held ones,
+    /// without a timeout. Call `drain` again, or `shutdown`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn send_batch(term: i64) {}
+    /// # async fn sigterm() {}
+    /// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), redlock_quorum::Error> {
+    /// use std::time::Duration;
+    ///
+    /// use redlock_quorum::Error;
+    ///
+    /// let election = redlock.election("lock:outbox")?;
+    /// let lead = election.lead(async |leader| {
+    ///     while !leader.is_draining() {
+    ///         send_batch(leader.fence()).await;
+    ///     }
+    /// });
+    /// let stop = async {
+    ///     sigterm().await;
+    ///     redlock.drain(Duration::from_secs(20)).await
+    /// };
+    /// match tokio::join!(lead, stop) {
+    ///     // The leader has finished its batch, or this candidate was not the leader.
+    ///     (Ok(()) | Err(Error::ShutDown), _) => Ok(()),
+    ///     (Err(error), _) => Err(error),
+    /// }
+    /// # }
+    /// ```
+    pub async fn drain(&self, timeout: Duration) -> Drained {
+        self.coordinator.drain(timeout).await
+    }
+
+    /// Whether [`drain`](Self::drain) or [`shutdown`](Self::shutdown) was called, so that the
+    /// client acquires no more locks. Intended for readiness probes and for loops that take work.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.coordinator.drain.has_begun()
+    }
+
+    /// Refuses further locks, cancels all waiting lock calls, releases all held locks, and waits
+    /// until the nodes have confirmed all releases. It does not wait for a disconnected node, and
+    /// gives up on a node that confirms no release for `connect_timeout`.
+    ///
+    /// Call `shutdown` before the runtime ends. Otherwise the client sends its releases while the
+    /// runtime shuts down, and cannot wait for the replies. If a node misses a release, it keeps
+    /// the lock until the TTL has passed.
+    ///
+    /// Guards that still exist report [`Loss::ShutDown`](crate::Loss::ShutDown), and other clients
+    /// get their locks at once. If tasks may still be working under a lock or acquiring one, call
+    /// [`drain`](Self::drain) instead.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe; the client stays shut down.
+    pub async fn shutdown(&self) {
+        self.coordinator.shut_down().await;
+    }
+}
