@@ -4,26 +4,27 @@ ARGS ?=
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
-# What `make test` builds, and in the same build the tool that other targets run.
-TESTED := --locked -p redlock-quorum -p redlock-cli -p redlock-console -p redlock-lab -p redlock-proto -p redlock-serve -p redlock-testing --all-features
+# The packages that `make test` builds. Other targets run the tool from the same build. The two excluded packages bring other
+# versions and features of redis-rs, so `make peers` tests them in a separate build.
+TESTED := --locked --workspace --exclude redlock-bench --exclude redlock-foreign --all-features
 REDLOCK := $(TARGET)/debug/redlock
 
-# Tests send signals, which programs ignore that a script has started in the background.
-HEARING := $(shell env --default-signal true 2>/dev/null && echo env --default-signal)
+# Tests send signals. A program that a script starts in the background would inherit a disposition that ignores them.
+DEFAULT_SIGNALS := $(shell env --default-signal true 2>/dev/null && echo env --default-signal)
 
 # Most tests wait for servers, so that many run side by side.
 export RUST_TEST_THREADS ?= 10
 
-# A lock is a small part of a service; what it brings along by default must stay small, too.
+# The limit on the default dependencies. A lock is a small part of a service, and must not dominate its build.
 # `idna_adapter` is pinned to 1.0.0 in Cargo.lock: later ones bring some twenty crates of Unicode tables for host names.
 MAX_CRATES := 60
 
-.PHONY: help setup tool demo test check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model mutants \
+.PHONY: help setup tool demo quick test current-server peers check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model mutants \
 	schedules sim sim-bugs fuzz bench compare counts docker-image docker-up docker-down docker-test shop shop-mistakes platforms image image-test
 .DEFAULT_GOAL := help
 
 help: ## list these targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 setup: ## check for cargo and a Redis or Valkey server; install the server if there is none
 	@sh scripts/setup.sh
@@ -36,12 +37,21 @@ demo: setup ## watch the lock survive faults on a local cluster; ARGS go to `red
 	CARGO_INCREMENTAL=0 $(CARGO) run --profile demo --locked -p redlock-lab --example lab -- demo $(ARGS)
 	@echo "The tool redlock: cargo install --path crates/redlock-cli" >&2
 
-test: setup ## run the tests that every change has to pass, against real servers; some eight minutes the first time
-	$(HEARING) $(CARGO) test --no-fail-fast $(TESTED)
+quick: ## run the unit tests and small models of the protocol; needs no server, and takes under a minute once built
+	$(CARGO) test --locked -p redlock-proto -p redlock-resp
 
-check: fmt clippy doc crates patch locks pasted api ## format, clippy over all code, documentation, number of crates, public API
+test: setup ## run the tests that every change must pass, against real servers; about 15 minutes the first time
+	$(DEFAULT_SIGNALS) $(CARGO) test --no-fail-fast $(TESTED)
 
-deep: setup ## run all that takes longer, with a table at the end; resumes; PARTS="model fuzz" runs these
+# Redis 8.4 and Valkey 9 release a lock with a native command, which older servers lack.
+CORE_CONTRACT := common_cases:: faults:: leaks:: runtimes:: server_variants:: token_lock:: waiting::
+current-server: ## run the core contract tests on a current Redis, which micromamba installs into target/servers
+	@sh scripts/servers.sh redis-8
+	REDIS_SERVER=$$(sh scripts/servers.sh --path redis-8) $(DEFAULT_SIGNALS) $(CARGO) test $(TESTED) --test contract -- $(CORE_CONTRACT)
+
+check: fmt clippy doc crates patch locks pasted api ## check formatting, clippy, rustdoc, the number of dependencies, the manual's code and the public API
+
+deep: setup ## run the long checks, and print a table; resumes after a failure; PARTS="fuzz released" selects parts
 	@sh scripts/deep.sh $(PARTS)
 
 fmt:
@@ -72,7 +82,7 @@ pasted:
 	$(CARGO) test --quiet --locked -p redlock-quorum --all-features --test pasted
 
 # A stable rustdoc writes JSON only with RUSTC_BOOTSTRAP, which cargo itself must not have: all would be compiled anew.
-api: ## see that the public API still has all that was released; RECORD=1 adds today's, for a release
+api: ## check that the public API has every released item; RECORD=1 records the current items, for a release
 	RUSTDOC=$(CURDIR)/scripts/rustdoc-json.sh RUSTDOCFLAGS="-Z unstable-options --output-format json" \
 		$(CARGO) doc --quiet --no-deps --lib $(TESTED)
 	$(CARGO) test --quiet $(TESTED) --test api
@@ -90,36 +100,39 @@ locks:
 	$(CARGO) update --quiet --workspace --locked --manifest-path examples/stores/Cargo.toml
 	$(CARGO) update --quiet --workspace --locked --manifest-path benches/compare/Cargo.toml
 
-released: setup ## compile programs for released versions, and let their clients and ours contend on nodes that die and restart
+released: setup ## compile programs for released versions, and run their clients beside ours while nodes crash and restart
 	@sh scripts/released.sh
 
-foreign: setup ## let other Redlock libraries contend with ours; FOREIGN_CLIENTS=required makes a missing Python a failure
+foreign: setup ## let other Redlock libraries contend with ours; with FOREIGN_CLIENTS=required, a missing Python is a failure
 	$(CARGO) test --locked -p redlock-foreign
+
+peers: setup ## test both packages that link other Redlock libraries: the benchmarks, and the tests of `make foreign`
+	$(CARGO) test --locked -p redlock-bench -p redlock-foreign
 
 DURATION ?= 60s
 CLIENTS ?= 16
-# Optimized, because sixteen clients without take ten times as much of the processor, and starve on two cores.
+# A release build, because sixteen unoptimized clients need ten times the CPU, and starve on two cores.
 chaos: setup ## DURATION (60s) of random faults for CLIENTS (16) on local nodes; ARGS go to `redlock chaos`, as --report DIR
 	$(CARGO) run --release --locked -p redlock-lab --example lab -- \
 		chaos --scenario random --duration $(DURATION) --clients $(CLIENTS) $(ARGS)
 
-planted: setup ## build a client with faults in it, and see that `redlock chaos` finds them
+planted: setup ## build a client with planted bugs, and check that `redlock chaos` finds them
 	RUSTFLAGS="--cfg redlock_planted" sh scripts/planted.sh $(CARGO) test --locked -p redlock-cli --test planted
 
-servers: ## build the Redis and Valkey versions that can be had, or SERVERS="NAME ..." of them, into target/servers
+servers: ## build or install all available server versions into target/servers; SERVERS="NAME ..." selects some
 	@sh scripts/servers.sh $(SERVERS)
 
-matrix: servers ## run the tests on each of these servers, and write the table in docs/servers.md; some half an hour
-	@TESTED="$(TESTED)" $(HEARING) sh scripts/matrix.sh $(SERVERS)
+matrix: servers ## run the tests on each of these servers, and write the table in docs/servers.md; SUITE=contract is faster
+	@TESTED="$(TESTED)" $(DEFAULT_SIGNALS) sh scripts/matrix.sh $(SERVERS)
 
 model: ## search the models of fencing, of the guards and of a changing node list to their full bounds; prints the numbers of states
 	$(CARGO) test --release --locked -p redlock-proto --lib models:: -- --nocapture --test-threads 1
 
-mutants: ## see that the tests of redlock-proto notice changes to its code; SHARD=K/N tests a part; resumes
+mutants: ## run mutation tests on redlock-proto; SHARD=K/N tests a part; resumes after an interruption
 	@sh scripts/mutants.sh $(SHARD)
 
 SCHEDULES ?= 4000
-schedules: ## explore the orders in which threads take their steps: all of small tests, SCHEDULES (4000) of others; prints the numbers
+schedules: ## explore thread interleavings with Shuttle: all of them in small tests, SCHEDULES (4000) in the others
 	RUSTFLAGS="--cfg redlock_shuttle" SCHEDULES=$(SCHEDULES) \
 		sh scripts/planted.sh $(CARGO) test --locked -p redlock-quorum --lib shuttle_tests::
 
@@ -130,20 +143,20 @@ FUZZ_FLAGS := --cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-covera
 	-Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 	-Cllvm-args=-sanitizer-coverage-trace-compares
 
-# One seed is told as a story, also with some of its faults only (FAULTS=3,5 or FAULTS=none), with a planted bug
-# (BUG=NoDrift), or with all bytes that servers read and write (WIRE=1). Many seeds are a summary, and the story of the
-# first that went wrong, with the fewest faults that are enough.
+# With SEED, prints the trace of that run. FAULTS=3,5 or FAULTS=none selects its faults, BUG=NoDrift plants a bug, and WIRE=1
+# adds all bytes that the servers read and write. With SEEDS, prints a summary, and the trace of the first failing seed,
+# shrunk to the fewest faults.
 SEEDS ?= 1000
 SIM := $(if $(BUG),SIM_BUG=$(BUG)) $(if $(FAULTS),SIM_FAULTS=$(FAULTS)) $(if $(WIRE),SIM_WIRE=1) $(if $(FROM),SIM_FROM=$(FROM))
-sim: ## simulate SEEDS (1000) runs of clients, nodes and faults, or tell one: make sim SEED=7
+sim: ## simulate SEEDS (1000) runs of clients, nodes and faults; SEED=7 prints the trace of one run
 	$(SIM) $(if $(SEED),SIM_SEED=$(SEED),SIM_SEEDS=$(SEEDS)) $(if $(BUG),sh scripts/planted.sh) $(CARGO) test --profile sim --locked -p redlock-quorum --lib \
 		simulation::tests::nothing_goes_wrong -- --nocapture
 
 LIMIT ?= 10000
-sim-bugs: ## see in how many seeds, at most LIMIT (10000), the simulation finds each planted bug
+sim-bugs: ## check that the simulation finds each planted bug within LIMIT (10000) seeds
 	SIM_BUGS=$(LIMIT) sh scripts/planted.sh $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::tests::planted -- --nocapture
 
-fuzz: ## feed the settings parser and the client with what nobody would send, FUZZ_SECONDS (30) each; needs a C++ compiler
+fuzz: ## fuzz the settings parser and the handling of replies, for FUZZ_SECONDS (30) each; needs a C++ compiler
 	RUSTFLAGS="$(FUZZ_FLAGS)" $(CARGO) build --locked --manifest-path fuzz/Cargo.toml --release \
 		--target $(FUZZ_HOST) --target-dir target/fuzz
 	@for target in settings replies; do \
@@ -161,7 +174,7 @@ compare: ## measure locks on one Redis, PostgreSQL, etcd and ZooKeeper beside ou
 		{ echo "compare: the etcd client needs protoc: install protobuf-compiler and libprotobuf-dev" >&2; exit 69; }
 	$(CARGO) run --release --locked --manifest-path benches/compare/Cargo.toml --target-dir $(TARGET) -- $(ARGS)
 
-counts: setup ## compare instructions, allocations and commands of a cycle with benches/counts.json; ARGS=--record writes it anew
+counts: setup ## compare instructions, allocations and commands per lock with benches/counts.json; ARGS=--record updates it
 	$(CARGO) run --release --locked -p redlock-bench --bin counts -- $(ARGS)
 
 platforms: setup ## check the crates for other platforms with the minimum Rust, and run a fault test on three; PLATFORMS="musl" picks some
@@ -180,7 +193,7 @@ docker-image: ## build the image of a docker node from this machine's own Redis 
 docker-up: ## start five docker nodes, or repair them after a killed run; NODES=volatile for nodes without persistence
 	@sh docker/nodes.sh up $(or $(NODES),durable)
 
-docker-test: tool ## play the chaos scenarios against the docker nodes, but for those that step clocks; REPORTS=DIR keeps their reports
+docker-test: tool ## run the chaos scenarios on docker nodes, except those with clock jumps; REPORTS=DIR keeps the reports
 	@sh scripts/docker-test.sh $(REDLOCK)
 
 # The tool and the example service.

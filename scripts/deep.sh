@@ -5,39 +5,31 @@
 #
 #   scripts/deep.sh                      all parts
 #   scripts/deep.sh NAME...              these, whether they have passed or not
-#   scripts/deep.sh --since REV MINUTES  those whose files have changed since REV, the shortest first, as long as the time
-#                                        allows
 #   scripts/deep.sh --list               prints the parts
 #
 # The output of each part is in target/deep/NAME.log.
 set -eu
 
-# Fields: name, minutes on two cores with nothing built, files that it checks, command. Sorted by minutes.
-# crates/redlock-proto counts as a part of the library, with the name src/proto.
+# Fields: name, estimated minutes on two cores, command. Sorted by minutes. These checks are too long for this list:
+# `make mutants`, `make model`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
 parts() {
     cat <<'END'
-alerts       1  docs/prometheus|tests/alerts             sh scripts/alerts.sh
-deny         1  Cargo|deny                               sh scripts/deny.sh
-stores       3  examples/stores|src/fenced|docs/fencing  sh scripts/stores.sh
-features     3  src|Cargo                                make features
-examples     4  examples                                 cargo test --locked -p redlock-examples
-schedules    5  src                                      make schedules
-differential 5  crates/redlock-sim|src/node/commands     cargo test --locked -p redlock-sim
-fuzz         5  src/config|src/node|src/proto|fuzz       make fuzz
-foreign      5  tests/foreign|docs/key-formats           make foreign
-docker       5  docker|crates/redlock-testing            make docker-test
-planted      6  src/verification/planted|crates/redlock-lab make planted
-released     6  src|tests/released                       make released
-shop         6  examples/shop|crates/redlock-lab/src/chaos/service make shop shop-mistakes SEEDS=1
-counts       8  src|benches|Cargo                        cargo test --release --locked -p redlock-bench --test '*' && make counts
-newest       8  Cargo                                    sh scripts/newest.sh
-image        9  Dockerfile|scripts/image|crates/redlock-cli sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
-platforms    12 src|crates|Cargo|scripts/platforms|tests/platforms sh scripts/platforms.sh
-model        30 src/proto                                make model
-sim-bugs     30 src                                      make sim-bugs
-simulation   45 src                                      make sim SEEDS=100000
-servers      60 src/node|scripts/servers|scripts/matrix  make matrix
-mutants      90 src/proto                                make mutants
+alerts       1  sh scripts/alerts.sh
+deny         1  sh scripts/deny.sh
+stores       3  sh scripts/stores.sh
+features     3  make features
+schedules    5  make schedules
+fuzz         5  make fuzz
+docker       5  make docker-test
+platforms    5  sh scripts/platforms.sh musl
+planted      6  make planted
+counts       6  make counts
+released     8  make released
+simulation   8  make sim SEEDS=10000
+image        9  sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
+shop         10 make shop shop-mistakes SEEDS=1
+newest       15 sh scripts/newest.sh
+sim-bugs     20 make sim-bugs
 END
 }
 
@@ -50,7 +42,6 @@ table=$logs/table
 main() {
     case ${1:-} in
         --list) parts | awk '{ print $1 }' ;;
-        --since) since "$2" "$3" ;;
         -*) echo "deep: no such option: $1; the head of scripts/deep.sh lists them" >&2 && exit 64 ;;
         '') all ;;
         *) named "$@" ;;
@@ -62,7 +53,7 @@ all() {
         if [ "$(cat "$logs/$name.passed" 2>/dev/null)" = "$(sources)" ]; then
             row "$name" "passed before, on the same sources" 0
         else
-            play "$name"
+            run_part "$name"
         fi
     done
     end
@@ -75,25 +66,7 @@ named() {
             exit 64
         }
     done
-    for name in "$@"; do play "$name"; done
-    end
-}
-
-since() {
-    git rev-parse --quiet --verify "$1^{commit}" >/dev/null || {
-        echo "deep: $1 is no commit" >&2
-        exit 64
-    }
-    until=$(($(date +%s) + $2 * 60))
-    parts >"$logs/parts"
-    while read -r name minutes files _; do
-        git diff --name-only "$1" | sed 's|^crates/redlock-proto|src/proto|' | grep -qE "^($files)" || continue
-        if [ $(($(date +%s) + minutes * 60)) -gt "$until" ]; then
-            row "$name" "no time: it takes $minutes min" 0
-        else
-            play "$name"
-        fi
-    done <"$logs/parts"
+    for name in "$@"; do run_part "$name"; done
     end
 }
 
@@ -102,9 +75,9 @@ sources() {
     { git rev-parse 'HEAD^{tree}' && git diff HEAD; } | git hash-object --stdin
 }
 
-play() {
+run_part() {
     name=$1 log=$logs/$1.log began=$(date +%s)
-    command=$(parts | sed -n "s/^$name  *[0-9]*  *[^ ]*  *//p")
+    command=$(parts | sed -n "s/^$name  *[0-9]*  *//p")
     limit=$((3 * $(parts | sed -n "s/^$name  *\([0-9]*\) .*/\1/p")))
     echo "deep: $name: $command (output in $log)"
     perl scripts/timeout.pl "$limit" sh -c "$command" >"$log" 2>&1 </dev/null &
