@@ -1,19 +1,19 @@
 #!/bin/sh
-# Measures everything that docs/performance.md shows, and writes the results into that page.
+# Measures everything that docs/performance.md and benches/RESULTS.md show, and writes the results into those pages.
 #
 #   sh benches/figures.sh            all parts, in about 20 minutes on an otherwise idle Linux machine
-#   sh benches/figures.sh PART...    only these parts, as a trial: the page says that all figures are from one commit
+#   sh benches/figures.sh PART...    only these parts, as a trial: the pages say that all figures are from one commit
 #
 # BENCH_SECONDS (300) is the duration of `make bench`.
 #
 # A part leaves its results in target/figures. The Markdown file NAME replaces the lines between `<!-- NAME -->` and `<!-- end -->` in the
-# page, and charts are copied to docs/performance/. A missed target is a result, and does not stop the script.
+# pages, and charts are copied to docs/performance/. A missed target is a result, and does not stop the script.
 set -eu
 
 PARTS="bench compare counts contention fleet held"
 
 cd "$(dirname -- "$0")/.."
-page=docs/performance.md
+pages="docs/performance.md benches/RESULTS.md"
 out=target/figures
 
 main() {
@@ -24,7 +24,10 @@ main() {
         echo "== $part" >&2
         measure "$part"
         describe_machine | save machine
-        update_page
+        for page in $pages; do
+            update_page "$page"
+        done
+        find "$out" -name '*.svg' -exec cp {} docs/performance/ \;
     done
 }
 
@@ -78,9 +81,8 @@ update_page() {
         /^<!-- [a-z-]+ -->$/ && $2 != "end" {
             file = out "/" $2 ".md"
             while ((getline line <file) > 0) { print line; replacing = 1 }
-        }' "$page" >"$out/page"
-    cp "$out/page" "$page"
-    find "$out" -name '*.svg' -exec cp {} docs/performance/ \;
+        }' "$1" >"$out/page"
+    cp "$out/page" "$1"
 }
 
 main "$@"

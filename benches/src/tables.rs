@@ -37,7 +37,7 @@ pub(crate) fn results_table(rows: &[Row]) -> String {
     markdown(&head, rows.iter().map(texts).collect())
 }
 
-/// Whether a cell belongs in its section's summary, which `docs/performance.md` shows. Several
+/// Whether a cell belongs in its section's summary, which `benches/figures.sh` publishes. Several
 /// sections measure the default condition, but only the first shows it.
 pub(crate) fn is_in_summary(section: &str, Cell { condition, side }: Cell) -> bool {
     match section {
@@ -53,7 +53,7 @@ pub(crate) fn is_in_summary(section: &str, Cell { condition, side }: Cell) -> bo
         "nodes" => side == Side::Ours && condition.nodes != DEFAULT.nodes,
         "links" => side != Side::Baseline && condition.round_trip == Duration::from_millis(20),
         "faults" => side != Side::Baseline && condition.fault.nodes == 2,
-        "guards" => matches!(side, Side::NoFencing | Side::Bare),
+        "guards" => condition.tasks == 1 && matches!(side, Side::NoFencing | Side::Bare),
         _ => !matches!(side, Side::Ours | Side::Baseline),
     }
 }
