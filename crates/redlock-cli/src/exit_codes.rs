@@ -1,7 +1,7 @@
 //! The table of exit codes and their meanings.
 //!
 //! The exit code sections of `redlock --help`, of each subcommand's help and of the manual pages
-//! are generated from this table. docs/tool.md lists the same codes.
+//! are generated from this table.
 
 use std::fmt::{self, Write as _};
 

@@ -42,8 +42,7 @@ struct Cli {
 }
 
 // A new subcommand also needs: its exit codes in `exit_codes.rs`; a group in `help.rs`; a table row
-// and its exit codes in `docs/tool.md`. If it is read-only, also add it to this crate's
-// `tests/tool/monitor.rs`.
+// in `docs/tool.md`. If it is read-only, also add it to this crate's `tests/tool/monitor.rs`.
 #[derive(Subcommand)]
 enum Command {
     Bench(bench::Args),

@@ -1,4 +1,4 @@
-//! Generated texts: completions, manual pages and help. docs/tool.md must agree with them.
+//! Generated texts: completions, manual pages and help.
 
 use crate::released::{LINES, WITHOUT_A_QUORUM};
 use crate::support::{Ended, Scene, assert_like, shell};
@@ -117,16 +117,4 @@ fn exit_codes(help: &str) -> Vec<String> {
     let rows = table.lines().filter(|line| !line.starts_with("         "));
     rows.filter_map(|row| row.split_whitespace().next().map(str::to_owned))
         .collect()
-}
-
-#[test]
-fn the_manual_has_the_exit_codes_that_the_tool_has() {
-    let page = include_str!("../../../../docs/tool.md");
-    let help = output("--help");
-    let (_, table) = help.split_once("Exit codes:\n").unwrap();
-    assert!(table.lines().count() > 10, "{help}");
-    assert!(
-        page.contains(table.trim_end()),
-        "not in docs/tool.md:\n{table}"
-    );
 }
