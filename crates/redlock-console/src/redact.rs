@@ -31,6 +31,80 @@ pub fn mask_passwords(text: &str) -> String {
     mask_logins(&text[..shown]) + HIDDEN
 }
 
+/// Masks the passwords in a shell command, and keeps the rest of the command runnable. A password
+/// that comes from a variable, as in `PGPASSWORD=$SECRET`, needs no mask.
+pub fn mask_passwords_in_script(script: &str) -> String {
+    let mut shown = String::new();
+    let mut previous = "";
+    let mut rest = script;
+    while let Some(start) = rest.find(|c| !separates_words(c)) {
+        shown.push_str(&rest[..start]);
+        let (length, _) = scan_word(&rest[start..]);
+        let word = &rest[start..start + length];
+        shown.push_str(&mask_word(word, previous));
+        previous = word;
+        rest = &rest[start + length..];
+    }
+    shown + rest
+}
+
+/// Masks one word of a shell command, which still has its quotes.
+fn mask_word(word: &str, previous: &str) -> String {
+    let option = previous.trim_end_matches(':').to_ascii_lowercase();
+    if option.ends_with(PASSWORD) && !option.contains(['$', '=']) && !is_variable(word) {
+        return format!("'{HIDDEN}'");
+    }
+    for quote in ['\'', '"'] {
+        let inner = word
+            .strip_prefix(quote)
+            .and_then(|rest| rest.strip_suffix(quote));
+        if let Some(script) = inner.filter(|_| previous == "-c") {
+            return format!("{quote}{}{quote}", mask_passwords_in_script(script));
+        }
+    }
+    let mut masked = mask_passwords(word);
+    let value = masked
+        .strip_suffix(HIDDEN)
+        .and_then(|name| word.strip_prefix(name));
+    if masked == word || value.is_some_and(is_variable) {
+        return word.to_owned();
+    }
+    let (_, unclosed) = scan_word(&masked);
+    masked.extend(unclosed.iter().rev());
+    masked
+}
+
+/// Returns the length of the shell word with which `text` begins, and the characters that would
+/// close its open quotes and substitutions.
+fn scan_word(text: &str) -> (usize, Vec<char>) {
+    let mut unclosed = Vec::new();
+    let mut characters = text.char_indices();
+    while let Some((at, character)) = characters.next() {
+        match (unclosed.last(), character) {
+            (Some(end), _) if *end == character => drop(unclosed.pop()),
+            (Some('\''), _) => {}
+            (_, '\\') => drop(characters.next()),
+            (_, '(') if text[..at].ends_with('$') => unclosed.push(')'),
+            (Some('"'), _) => {}
+            (_, '\'' | '"' | '`') => unclosed.push(character),
+            (None, _) if separates_words(character) => return (at, unclosed),
+            _ => {}
+        }
+    }
+    (text.len(), unclosed)
+}
+
+fn separates_words(character: char) -> bool {
+    character.is_whitespace() || character == ';'
+}
+
+/// Whether a shell word only expands a variable.
+fn is_variable(word: &str) -> bool {
+    let name = word.trim_matches('"').strip_prefix('$');
+    let is_of_name = |c: char| c.is_ascii_alphanumeric() || "_{}".contains(c);
+    name.is_some_and(|name| name.chars().all(is_of_name))
+}
+
 /// Masks the user and password of each well-formed URL in a line of a program's output. An `@`
 /// after the end of a URL's host, as in a mail address, belongs to no login.
 pub fn mask_logins_in_output(line: &str) -> String {

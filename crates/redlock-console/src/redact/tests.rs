@@ -48,3 +48,21 @@ fn output_loses_only_the_logins_of_its_urls() {
         assert_eq!(mask_logins_in_output(line), line);
     }
 }
+
+/// The bug: the mask swallowed the rest of a check, which left an assignment that always succeeds.
+#[test]
+fn script_keeps_everything_but_its_passwords() {
+    for (script, expected) in [
+        ("PGPASSWORD=x false", "PGPASSWORD=*** false"),
+        ("PGPASSWORD='x y'z\\ z; false", "PGPASSWORD=***; false"),
+        ("PGPASSWORD=$(echo x) false", "PGPASSWORD=*** false"),
+        ("PGPASSWORD='$x' false", "PGPASSWORD=*** false"),
+        ("PGPASSWORD=$DB_PASSWORD a", "PGPASSWORD=$DB_PASSWORD a"),
+        ("a --password 'x y' b", "a --password '***' b"),
+        ("env 'PASSWORD=x y' a", "env 'PASSWORD=***' a"),
+        ("sh -c 'PASSWORD=x a' b", "sh -c 'PASSWORD=*** a' b"),
+        ("a redis://:x@b  me@c", "a redis://***@b  me@c"),
+    ] {
+        assert_eq!(mask_passwords_in_script(script), expected);
+    }
+}
