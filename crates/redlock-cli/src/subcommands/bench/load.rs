@@ -18,6 +18,8 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 pub(super) struct LoadGenerator {
     tasks: JoinSet<()>,
     stop: CancellationToken,
+    /// The lock with which the nodes are tried after the load.
+    probe: Option<redlock_quorum::Mutex>,
     tally: Arc<Mutex<Tally>>,
     /// The start time, from [`clock::now`].
     started: u64,
@@ -46,6 +48,7 @@ impl LoadGenerator {
         let stop = CancellationToken::new();
         let tally = Arc::new(Mutex::new(Tally::new()?));
         let mut tasks = JoinSet::new();
+        let probe = mutexes.first().cloned();
         for mutex in mutexes {
             let stop = stop.clone();
             let tally = Arc::clone(&tally);
@@ -60,6 +63,7 @@ impl LoadGenerator {
         Ok(Self {
             tasks,
             stop,
+            probe,
             tally,
             started: clock::now(),
         })
@@ -70,11 +74,21 @@ impl LoadGenerator {
     }
 
     /// Stops the tasks, and waits until they have ended.
+    ///
+    /// A wait can outlast the benchmark, and then reports no error. A last attempt therefore shows
+    /// whether the nodes still grant locks.
     pub(super) async fn stop(mut self) -> Measurements {
         let elapsed = clock::since(self.started);
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
-        let tally = lock_tally(&self.tally).clone();
+        let mut tally = lock_tally(&self.tally).clone();
+        // Contention is no failure here: the release of a stopped task may still be in flight.
+        if let Some(probe) = &self.probe
+            && let Err(error) = probe.try_lock().await
+            && !error.is_contended()
+        {
+            count_error(&error, &mut tally);
+        }
         Measurements { tally, elapsed }
     }
 }
@@ -169,8 +183,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_acquisition_counts_only_when_its_wait_has_ended() {
-        for (duration, failures) in [(MAX_WAIT / 2, 0), (MAX_WAIT * 3 / 2, 1)] {
+    async fn outage_is_a_failure_even_if_no_wait_has_timed_out() {
+        for (duration, failures) in [(MAX_WAIT / 2, 1), (MAX_WAIT * 3 / 2, 2)] {
             let cluster = InProcessCluster::new();
             let redlock = cluster.connect().await;
             cluster.cut_off();

@@ -25,8 +25,8 @@ const ABOUT: &str = "\
 Measure the latency and throughput of locks on your nodes
 
 Several tasks acquire and release locks as fast as they can. The result shows the latency \
-percentiles of both operations, and the throughput in locks per second. An acquisition that is \
-still waiting when the time is up counts neither as a lock nor as a failure. The benchmark uses \
+percentiles of both operations, and the throughput in locks per second. The exit code is 1 \
+if an operation failed, or if the nodes grant no lock when the time is up. The benchmark uses \
 its own keys (redlock-bench:HOST:PID:N) and removes them. As for any lock, the nodes keep their \
 fencing tokens for fence_retention. Be careful on production nodes: the benchmark uses all the \
 capacity that it can get.";
