@@ -13,6 +13,7 @@ use super::super::wait::poll_with_timeout;
 use super::docker::{
     inspect, names_with_labels, run_docker, run_docker_with_plain_error, start_if_stopped,
 };
+use super::docker_network::TemporaryNetwork;
 use super::memory::SavedMemoryLimits;
 use super::{
     COMMAND_TIMEOUT, DEFAULT_PORT, Nemesis, NemesisError, Nodes, Refusal, ensure_supported,
@@ -27,15 +28,18 @@ const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Advice that is added to the error if a container is missing or not running.
 const HINT: &str =
     "run `make docker-up` in a checkout of redlock-quorum to start or repair the five containers";
+/// Advice that is added to the error if a container has exited after its start.
+const EXIT_HINT: &str = "check that the container's image can run `redis-server`";
 /// Name prefix of the temporary container that empties the volume of a stopped node.
 const WIPER_NAME_PREFIX: &str = "redlock-wiper";
 
-/// Redis masters in existing containers, each with its own address on one network. `make docker-up`
-/// creates five, with the names in [`STANDARD`](Self::STANDARD); [`of_others`](Self::of_others)
-/// attaches to any other containers. You need the `docker` command and permission to use it. The
-/// host must also be able to reach the containers' IP addresses, which is the case on Linux.
+/// Redis masters in containers, each with its own address on one network. You need the `docker`
+/// command and permission to use it. The host must also be able to reach the containers' IP
+/// addresses, which is the case on Linux.
 ///
-/// The containers are used as they are, and left running.
+/// [`start`](Self::start) creates temporary containers. [`attach`](Self::attach) uses the five of
+/// `make docker-up`, and [`of_others`](Self::of_others) any other containers. Both leave the
+/// containers running.
 #[derive(Debug)]
 pub struct DockerNodes {
     containers: Vec<Container>,
@@ -43,6 +47,8 @@ pub struct DockerNodes {
     /// networks of other containers are never changed.
     are_ours: bool,
     memory: SavedMemoryLimits,
+    /// The network of temporary containers. Dropping it removes them.
+    temporary: Option<TemporaryNetwork>,
 }
 
 #[derive(Debug)]
@@ -72,6 +78,44 @@ impl DockerNodes {
         "redlock-node-5",
     ];
 
+    /// Starts `count` durable nodes from `image` on a network of their own. The image must have
+    /// `redis-server` and `redis-cli` on its path. The nodes are declared new, so they vote at once.
+    ///
+    /// The containers are removed when this value is dropped, or when this process is killed. Their
+    /// addresses can change with a restart, so connect through [`Linked`](super::super::Linked),
+    /// which also cuts them off.
+    ///
+    /// # Errors
+    ///
+    /// [`ClusterError::Docker`] if Docker cannot run the image, and [`ClusterError::NoAnswer`] if a
+    /// server does not respond.
+    pub fn start(image: &str, count: usize) -> Result<Self, ClusterError> {
+        let network = TemporaryNetwork::create()?;
+        let containers = (0..count)
+            .map(|node| Container::inspect(network.start_node(image, node)?, EXIT_HINT))
+            .collect::<Result<_, _>>()?;
+        let this = Self {
+            containers,
+            are_ours: true,
+            temporary: Some(network),
+            memory: SavedMemoryLimits::default(),
+        };
+        for node in 0..count {
+            this.wait_until_ready(node)?;
+            send_checked(
+                &this,
+                node,
+                &["HSET", "redlock-quorum:node", "declared", "1"],
+            )?;
+        }
+        Ok(this)
+    }
+
+    /// Returns the names of the containers, in the order of the nodes.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.containers.iter().map(|one| one.name.as_str())
+    }
+
     /// Attaches to running containers by name.
     ///
     /// # Errors
@@ -85,11 +129,12 @@ impl DockerNodes {
     {
         let containers = names
             .into_iter()
-            .map(|name| Container::inspect(name.into()))
+            .map(|name| Container::inspect(name.into(), HINT))
             .collect::<Result<_, _>>()?;
         Ok(Self {
             containers,
             are_ours: true,
+            temporary: None,
             memory: SavedMemoryLimits::default(),
         })
     }
@@ -120,6 +165,7 @@ impl DockerNodes {
         let this = Self {
             containers,
             are_ours: false,
+            temporary: None,
             memory: SavedMemoryLimits::default(),
         };
         (0..this.containers.len()).try_for_each(|node| this.check_responds(node))?;
@@ -190,7 +236,7 @@ impl DockerNodes {
             Data::Lost => container.wipe_data()?,
         }
         run_docker(&["start", &container.name])?;
-        let found = Container::inspect(container.name.clone())?;
+        let found = Container::inspect(container.name.clone(), EXIT_HINT)?;
         *container.address() = *found.address();
         self.wait_until_ready(node)
     }
@@ -240,7 +286,7 @@ impl Nodes for DockerNodes {
     fn check(&self, nemesis: &Nemesis) -> Result<(), Refusal> {
         match nemesis {
             Nemesis::Link { .. } => Err(Refusal::NoProxy),
-            Nemesis::Cut if !self.are_ours => Err(Refusal::NoProxy),
+            Nemesis::Cut if !self.are_ours || self.temporary.is_some() => Err(Refusal::NoProxy),
             Nemesis::Kill { data: Data::Lost }
             | Nemesis::Restart { data: Data::Lost }
             | Nemesis::MemoryFull
@@ -325,13 +371,13 @@ impl Container {
         self.address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn inspect(name: String) -> Result<Self, ClusterError> {
+    fn inspect(name: String, hint: &str) -> Result<Self, ClusterError> {
         const WANTED: &str = "{{.Config.Image}}{{range $network, $end := .NetworkSettings.Networks}} \
                               {{$network}} {{$end.IPAddress}}{{end}}";
         let arguments = ["inspect", "--type", "container", "--format", WANTED, &name];
         let hinted = |detail: String| ClusterError::Docker {
             command: format!("docker inspect {name}"),
-            detail: format!("{detail}; {HINT}"),
+            detail: format!("{detail}; {hint}"),
         };
         let found = run_docker_with_plain_error(&arguments).map_err(hinted)?;
         let Some((image, network, address)) = parse_inspect_output(&found) else {
@@ -364,7 +410,7 @@ impl Container {
             has_tls,
             password,
             is_removed_on_exit: inspect(&name, "{{.HostConfig.AutoRemove}}")?.trim() == "true",
-            ..Self::inspect(name)?
+            ..Self::inspect(name, EXIT_HINT)?
         })
     }
 
