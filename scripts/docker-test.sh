@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs every ready-made scenario of `redlock chaos` against five containers and expects a clean verdict from each. Those
 # that step clocks have to be refused, because containers share their host's clock. Then attacks three containers as others
-# set them up.
+# set them up, and containers that the tool starts itself.
 #
 #   scripts/docker-test.sh REDLOCK...     the command that runs the tool
 #
@@ -32,6 +32,11 @@ remove_others() {
     docker network rm redlock-others >/dev/null 2>&1 || true
 }
 
+docker_objects() {
+    docker ps --all --quiet --filter name=redlock-
+    docker network ls --quiet --filter name=redlock-
+}
+
 docker info >/dev/null 2>&1 || fail "the Docker daemon does not answer: docker info says why"
 scenarios=$("$@" chaos --list | cut -d ' ' -f 1)
 sh "$here/docker/nodes.sh" up durable >/dev/null
@@ -60,5 +65,17 @@ start_others
 for scenario in minority-down rolling-restart partitioned-client; do
     "$@" --quiet chaos --nodes docker:redlock-other-1,redlock-other-2,redlock-other-3 --yes --scenario "$scenario" ||
         fail "$scenario is not clean on containers of others"
+done
+remove_others
+before=$(docker_objects)
+"$@" --quiet chaos --nodes docker --image "$image" --scenario amnesia || fail "amnesia is not clean on temporary containers"
+[ "$(docker_objects)" = "$before" ] || fail "temporary containers were left behind"
+for signal in INT KILL; do
+    timeout --signal $signal 10 "$@" --quiet chaos --nodes docker --image "$image" >/dev/null 2>&1 || true
+    waited=0
+    until [ "$(docker_objects)" = "$before" ]; do
+        [ $((waited += 1)) -le 60 ] || fail "temporary containers were left behind after SIG$signal"
+        sleep 1
+    done
 done
 echo "docker-test: all scenarios are clean"

@@ -138,7 +138,8 @@ fn an_interrupt_behind_the_last_fault_leaves_the_verdict() {
     let scene = scenario("duration = \"2s\"\n[[fault]]\nnemesis = \"script-flush\"\n");
     let ends = "touch ends; until [ -e go ]; do sleep 0.1; done; sleep 1; exit";
     let program = format!("trap '{ends}' TERM; while :; do sleep 0.1; done");
-    let options = format!("--clients=2 --scenario=mine.toml -- sh -c \"{program}\"");
+    let options =
+        format!("--clients=2 --scenario=mine.toml --start-timeout=0s -- sh -c \"{program}\"");
     let chaos = start(&scene, &options);
     scene.appears("ends");
     chaos.signal(Signal::INT);
@@ -304,6 +305,9 @@ fn mistakes_are_told_before_anything_starts() {
             78,
             "…clients: 2; must be…",
         ),
+        ("--image redis", 64, "…needs `--nodes docker`…"),
+        ("--seeds 0", 64, "…1..=1000…"),
+        ("--max-service-gap 9s", 64, "…need your service…"),
         // No docker is needed to say no.
         ("--nodes docker:shop-a,shop-b,shop-c", 64, "…"),
     ] {
@@ -327,7 +331,7 @@ fn gates_for_ci_and_the_user_s_own_program() {
         "duration = \"4s\"\n[work]\n{work}[[fault]]\n{outage}"
     ));
     let options = "--clients=2 --scenario mine.toml --report .";
-    let gates = "--min-availability=99.9% --max-gap=300ms";
+    let gates = "--min-availability=99.9% --max-gap=300ms --start-timeout=0s";
     let program = "sh -c 'echo $REDLOCK_NODES >nodes; exec sleep 60'";
     let ended = chaos(&scene, &format!("{options} {gates} -- {program}"));
     // The program was ended by the run, and is not among what went wrong.

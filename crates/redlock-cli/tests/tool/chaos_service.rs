@@ -24,8 +24,11 @@ fn daemon(scene: &Scene, instance: usize) -> u32 {
 const AIMED: &str = r#"
 duration = "99s"
 clients = 1
+nodes = 1
 [settings]
-ttl = "4s"
+ttl = "10s"
+node_timeout = "3s"
+connect_timeout = "10s"
 [work]
 rest = "500ms"
 [[fault]]
@@ -35,14 +38,15 @@ until = "taken"
 for = "100ms"
 "#;
 
-/// Instance 0 has the lock first, but writes after instance 1, without checking its lock.
+/// Instance 0 has the lock first, but writes after instance 1, without checking its lock. Instance
+/// 1 waits for a file: if it polled the lock, it could miss the only hold on a busy machine.
 const STALE_WRITER: &str = r#"
 if [ "$REDLOCK_INSTANCE" = 0 ]; then
     redlock run --wait 1m lock:x -- sleep 600 &
     until [ -s writes ]; do sleep 0.1; done
     echo 0 >>writes
 else
-    until redlock inspect lock:x >/dev/null 2>&1; do sleep 0.1; done
+    until [ -e paused ]; do sleep 0.1; done
     redlock run --wait 1m lock:x -- sh -c 'echo 1 >>writes; sleep 1'
 fi
 echo "wrote <$REDLOCK_INSTANCE>"
@@ -57,6 +61,8 @@ fn a_holder_is_paused_until_its_lock_is_taken_and_the_check_decides() {
     let check = "sort -nc writes 2>/dev/null || { echo a stale write; exit 1; }";
     let options = format!("--json --scenario mine.toml --report . --instances 2 --check '{check}'");
     let chaos = start(&scene, &format!("{options} -- sh service.sh"));
+    chaos.tells("instance 0 paused");
+    scene.create("paused");
     scene.appears("done-0");
     chaos.signal(Signal::TERM);
     let expected = json!({
@@ -83,6 +89,56 @@ fn a_holder_is_paused_until_its_lock_is_taken_and_the_check_decides() {
     assert_like(&scene.read("report.html"), &page);
 }
 
+/// The bug: the faults were over before a slow service had started.
+#[test]
+fn faults_wait_for_the_first_lock_and_seeds_stop_at_the_first_failure() {
+    let scene = scenario(
+        "duration = '2s'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '2s'\n\
+         [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'script-flush'\n",
+    );
+    scene.write(
+        "service.sh",
+        "sleep 2; exec redlock run lock:x -- sleep 600",
+    );
+    let options = "--json --scenario mine.toml --seed 7 --seeds 3 --check 'PASSWORD=x mkdir once'";
+    let ended = start(&scene, &format!("{options} -- sh service.sh")).finish();
+    let expected = json!({
+        "runs": [{ "seed": 7, "verdict": "clean" }, { "seed": 8, "verdict": "violated" }],
+        "command": "… --seed 8 --check 'PASSWORD=*** mkdir once' -- sh service.sh",
+    });
+    reports(&ended, 1, &expected);
+}
+
+/// Takes a lock steadily, and then keeps it while another process waits.
+const LEAK: &str = "
+for _ in $(seq 14); do redlock run lock:x -- sleep 0.2; done
+redlock run lock:x -- sh -c 'touch leaked; exec sleep 600' &
+until [ -e leaked ]; do sleep 0.1; done
+exec redlock run --wait 10m lock:x -- true
+";
+
+/// The bug: the run was clean, because only the tool's own clients were judged.
+#[test]
+fn service_whose_lock_stops_changing_hands_is_stalled() {
+    let scene = scenario(
+        "duration = '2s'\nrecovery = '6s'\nclients = 1\nnodes = 3\n[settings]\nnode_timeout = '2s'\n\
+         [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'command'\nnodes = 1\n\
+         run = 'true'\nundo = 'until [ -e leaked ]; do sleep 0.1; done'\nfor = '10ms'\n",
+    );
+    scene.write("service.sh", LEAK);
+    let options = "--json --scenario mine.toml --max-service-gap 5s --report . -- sh service.sh";
+    let expected = json!({
+        "violations": [{ "kind": "stalled" }],
+        "wrong": ["lock:x has not changed hands…instance 0 still holds it…", "…--max-service-gap of 5s"],
+        "service": { "locks": [{ "lock": "lock:x", "hits": 0 }] },
+    });
+    reports(&start(&scene, options).finish(), 1, &expected);
+    assert_like(
+        &scene.read("report.html"),
+        "…Locks of the service…class=\"stall\"…",
+    );
+}
+
 /// The bugs: the run was clean, and the daemon outlived it.
 #[cfg(target_os = "linux")]
 #[test]
@@ -92,7 +148,7 @@ fn a_command_that_forks_and_exits_has_not_been_tested_and_leaves_nothing_behind(
     let ended = start(&scene, "--json --scenario mine.toml -- sh service.sh").finish();
     let untested = [
         "instance 0 exited before the first fault",
-        "the service never acquired a lock on these nodes",
+        "the service never acquired a lock on these nodes…",
     ];
     reports(&ended, 2, &json!({ "untested": untested }));
     await_end(&[daemon(&scene, 0)]);
@@ -109,7 +165,7 @@ fn faults_hit_whole_process_trees_which_end_even_if_the_tool_is_killed() {
     scene.write("service.sh", format!("{DAEMON}; exec sleep 600"));
     let chaos = start(
         &scene,
-        "--scenario mine.toml --instances 2 -- sh service.sh",
+        "--scenario mine.toml --start-timeout 0s --instances 2 -- sh service.sh",
     );
     let killed = [0, 1].map(|instance| daemon(&scene, instance));
     await_end(&killed);
@@ -129,7 +185,7 @@ fn a_service_that_held_no_lock_during_a_fault_has_not_been_tested() {
                    redlock run --wait 1m lock:x -- sleep 1; touch done; exec sleep 600";
     let chaos = start(
         &scene,
-        &format!("--json --scenario mine.toml -- sh -c '{service}'"),
+        &format!("--json --scenario mine.toml --start-timeout 0s -- sh -c '{service}'"),
     );
     chaos.tells("instance 0 healed");
     scene.create("go");

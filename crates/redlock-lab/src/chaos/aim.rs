@@ -3,7 +3,7 @@
 //!
 //! Aimed faults take turns, so that other instances are left to take the lock over.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use redlock_console::clock::nanos;
@@ -15,7 +15,7 @@ use super::scenario::{Aim, ClientFault, FaultKind, Scenario, Timing, Until, faul
 use super::service::locks::{ObservedHold, ObservedLocks};
 use super::service::log::SETTLE_TIME;
 
-/// How long a fault waits for one of the locks that have been hit least often, before it accepts
+/// How long a fault waits for one of the locks that have had the least fault time, before it accepts
 /// any lock. Otherwise a busy lock would attract all faults.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The assumed length of a hold until one has been released. If faults hit the beginning of each
@@ -24,11 +24,17 @@ const UNKNOWN_LENGTH: Duration = Duration::from_secs(1);
 /// How far the position within the hold advances with each repetition of a fault. Steps of the
 /// golden ratio cover the hold evenly, where a few random positions would leave large gaps.
 const POSITION_STEP: f64 = 0.618_034;
+/// The same for the position within the successor's hold. It is another irrational number, so that
+/// the pairs of positions are spread evenly too.
+const HEALING_POSITION_STEP: f64 = 0.414_214;
 /// How long a fault waits for a holder before it gives its turn to the next fault.
 const TURN: Duration = Duration::from_secs(3);
 /// How long after the expiry of the victim's lock another instance may take to acquire it, and how
 /// long it may then take to release it.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after the fault phase a fault that has not succeeded yet keeps trying. Other faults may
+/// have occupied the instances until then.
+const OVERTIME: Duration = Duration::from_secs(15);
 
 /// One repetition of an aimed fault.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,6 +47,8 @@ pub(crate) struct AimedFault {
     aim: Aim,
     /// Where in the hold the fault hits, from 0 (the beginning) to 1 (the expected end).
     position: f64,
+    /// Where in the successor's hold the fault is healed, with [`Until::MidHold`].
+    healing_position: f64,
     lasts: Duration,
 }
 
@@ -65,14 +73,21 @@ pub(crate) struct Aimer {
     planned: VecDeque<AimedFault>,
     /// The faults that are due. The first one is waiting for a holder.
     due: VecDeque<AimedFault>,
+    /// The faults of the scenario that have done what it says at least once.
+    succeeded: BTreeSet<Option<usize>>,
+    /// The planned end of the fault phase.
+    end: Duration,
     /// Since when the first due fault has been waiting for a holder.
     turn_began_at: u64,
     /// The fault that is under way, and the length of the log's list of faults before it.
     active: Option<(AimedFault, usize)>,
-    /// For each fault of the scenario, the position of its latest repetition.
-    positions: BTreeMap<Option<usize>, f64>,
-    /// How often each lock has been aimed at.
-    attempts: BTreeMap<String, usize>,
+    /// When the active fault is to be healed, if that time has not come yet.
+    heals_at: Option<u64>,
+    /// For each fault of the scenario, the two positions of its latest repetition.
+    positions: BTreeMap<Option<usize>, [f64; 2]>,
+    /// The nanoseconds that faults have spent on each lock. A count would favour a leader's lock,
+    /// which is never missed, and whose faults last longest.
+    time_spent: BTreeMap<String, u64>,
 }
 
 impl Aimer {
@@ -103,6 +118,7 @@ impl Aimer {
                     },
                     aim: aim.clone(),
                     position: rng.f64_between(0.0, 1.0),
+                    healing_position: 0.0,
                     lasts: one
                         .duration
                         .map_or(Duration::ZERO, |range| range.draw(&mut rng)),
@@ -116,11 +132,28 @@ impl Aimer {
         Self {
             planned: planned.into(),
             due: VecDeque::new(),
+            succeeded: BTreeSet::new(),
+            end,
             turn_began_at: 0,
             active: None,
+            heals_at: None,
             positions: BTreeMap::new(),
-            attempts: BTreeMap::new(),
+            time_spent: BTreeMap::new(),
         }
+    }
+
+    /// Returns the time by which a fault is healed, measured from the beginning of the run.
+    pub(crate) fn deadline(&self, fault: &AimedFault) -> Duration {
+        if self.succeeded.contains(&fault.origin.scheduled_fault()) {
+            self.end
+        } else {
+            self.end + OVERTIME
+        }
+    }
+
+    /// Whether no fault is due or under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.due.is_empty() && self.active.is_none()
     }
 
     /// Decides whether a fault is to be applied now. `is_free` says whether a fault can be applied
@@ -132,6 +165,9 @@ impl Aimer {
         is_free: impl Fn(usize, ClientFault) -> bool,
     ) -> AimStep {
         self.enqueue_due_faults(log.began_at, now);
+        let mut due = std::mem::take(&mut self.due);
+        due.retain(|fault| now < log.began_at + nanos(self.deadline(fault)));
+        self.due = due;
         let (None, Some(fault)) = (&self.active, self.due.front()) else {
             return AimStep::Wait;
         };
@@ -141,14 +177,13 @@ impl Aimer {
             .filter(|hold| hold.lock.contains(&fault.aim.lock))
             .filter(|hold| is_free(hold.instance, fault.fault))
             .map(|hold| (self.moment_to_hit(fault, hold, locks, now), hold))
-            .min_by_key(|(moment, hold)| (*moment, self.attempts_on(&hold.lock)));
+            .min_by_key(|(moment, hold)| (*moment, self.time_spent_on(&hold.lock)));
         match target {
             Some((moment, _)) if moment > now => AimStep::WaitUntil(moment),
             Some((_, hold)) => {
                 let fault = fault.clone();
                 self.due.pop_front();
                 self.active = Some((fault.clone(), log.faults.len()));
-                *self.attempts.entry(hold.lock.clone()).or_default() += 1;
                 AimStep::Apply {
                     fault,
                     instance: hold.instance,
@@ -165,18 +200,34 @@ impl Aimer {
         }
     }
 
+    /// Returns when [`poll_healing`](Self::poll_healing) is due, unless a lock is acquired earlier.
+    pub(crate) fn heals_at(&self) -> Option<u64> {
+        self.heals_at
+    }
+
     /// Returns the index in the log of the fault that is to be healed now, if any.
     pub(crate) fn poll_healing(&mut self, log: &RunLog, now: u64) -> Option<usize> {
+        self.heals_at = None;
         let (fault, first) = self.active.as_ref()?;
         let index = (*first..log.faults.len()).find(|at| log.faults[*at].origin == fault.origin)?;
         let applied = &log.faults[index];
-        if applied.healed_at.is_none() {
-            return (now >= healing_time(fault, applied, log)).then_some(index);
-        }
-        // Try again after a miss, which is common with Docker: the instance released its lock
-        // before the fault took effect.
+        let Some(healed_at) = applied.healed_at else {
+            let due_at = healing_time(fault, applied, log);
+            self.heals_at = Some(due_at).filter(|at| *at > now);
+            return (now >= due_at).then_some(index);
+        };
         let (fault, _) = self.active.take()?;
-        if log.hit_by(applied).is_none() {
+        let hits = log.all_hits_by(applied);
+        let held = hits.iter().map(|hit| &hit.hold.lock);
+        for lock in held.chain(&applied.aimed_at).collect::<BTreeSet<_>>() {
+            *self.time_spent.entry(lock.clone()).or_default() += healed_at - applied.at;
+        }
+        let hit = log.hit_by(applied);
+        if hit.is_some_and(|hit| fault.aim.until == Until::Elapsed || hit.was_taken_over()) {
+            self.succeeded.insert(fault.origin.scheduled_fault());
+        } else {
+            // A miss is common with brief locks and with Docker: the instance released its lock
+            // before the fault took effect.
             self.enqueue(fault);
         }
         self.turn_began_at = now;
@@ -201,10 +252,12 @@ impl Aimer {
         if waiting.any(|other| other == number) {
             return;
         }
-        if let Some(previous) = self.positions.get(&number) {
-            fault.position = (previous + POSITION_STEP).fract();
+        if let Some([hit, healing]) = self.positions.get(&number) {
+            fault.position = (hit + POSITION_STEP).fract();
+            fault.healing_position = (healing + HEALING_POSITION_STEP).fract();
         }
-        self.positions.insert(number, fault.position);
+        self.positions
+            .insert(number, [fault.position, fault.healing_position]);
         self.due.push_back(fault);
     }
 
@@ -218,21 +271,22 @@ impl Aimer {
     ) -> u64 {
         let length = locks.expected_length(&hold.lock).unwrap_or(UNKNOWN_LENGTH);
         let moment = hold.from + nanos(length.mul_f64(fault.position));
-        let attempts = self.attempts_on(&hold.lock);
-        let is_least_hit = || {
-            let known = locks.known_locks(now);
-            let mut others = known.filter(|lock| lock.contains(&fault.aim.lock));
-            attempts == 0 || others.all(|lock| self.attempts_on(lock) >= attempts)
-        };
-        if moment >= self.turn_began_at && is_least_hit() {
-            moment
-        } else {
+        let spent = self.time_spent_on(&hold.lock);
+        let known = locks.known_locks(now);
+        let mut others = known.filter(|lock| lock.contains(&fault.aim.lock));
+        let is_least_hit = spent == 0 || others.all(|lock| self.time_spent_on(lock) >= spent);
+        if !is_least_hit {
             moment.max(self.turn_began_at + nanos(PATIENCE))
+        } else if moment < self.turn_began_at {
+            // The position has passed. Prefer the next hold, unless this one lasts, as a leader's does.
+            moment + nanos(PATIENCE)
+        } else {
+            moment
         }
     }
 
-    fn attempts_on(&self, lock: &str) -> usize {
-        self.attempts.get(lock).copied().unwrap_or(0)
+    fn time_spent_on(&self, lock: &str) -> u64 {
+        self.time_spent.get(lock).copied().unwrap_or(0)
     }
 }
 
@@ -244,9 +298,16 @@ fn healing_time(fault: &AimedFault, applied: &AppliedFault, log: &RunLog) -> u64
     match (fault.aim.until, hit.successor) {
         (Until::Elapsed, _) => applied.applied_at + nanos(fault.lasts),
         (Until::Taken, Some(next)) => next.from + nanos(fault.lasts),
+        (Until::MidHold, Some(next)) => {
+            let length = log.service.locks.expected_length(&next.lock);
+            let offset = length
+                .unwrap_or(UNKNOWN_LENGTH)
+                .mul_f64(fault.healing_position);
+            next.from + nanos(offset.min(SUCCESSOR_TIMEOUT) + fault.lasts)
+        }
         (Until::Released, Some(next)) if next.is_released => next.until + nanos(fault.lasts),
         (Until::Released, Some(next)) => next.from + nanos(SUCCESSOR_TIMEOUT),
-        (Until::Taken | Until::Released, None) => {
+        (Until::Taken | Until::MidHold | Until::Released, None) => {
             hit.hold.until.saturating_add(nanos(SUCCESSOR_TIMEOUT))
         }
     }

@@ -2,12 +2,17 @@
 //!
 //! Applying and healing a fault can be slow: Docker may take seconds to restart a container. Faults
 //! that started at their planned times would then pile up, and a rolling restart would take all
-//! nodes down at once. So a fault waits for the faults that the plan has healed before it.
+//! nodes down at once. So a fault waits for the faults that the plan has healed before it, and
+//! the run is extended by that delay.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::plan::{FaultAction, FaultOrigin, PlannedFault};
+
+/// The longest extension of a run. A scenario may ask for faults faster than any machine can inject
+/// them.
+const EXTENSION_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
 pub(crate) struct FaultQueue {
@@ -17,8 +22,9 @@ pub(crate) struct FaultQueue {
     waiting: Vec<PlannedFault>,
     /// The faults that have started and are not healed yet, with their planned times.
     under_way: Vec<PlannedFault>,
-    /// The end of the fault phase.
+    /// The planned end of the fault phase.
     end: Duration,
+    extension: Duration,
 }
 
 impl FaultQueue {
@@ -28,14 +34,25 @@ impl FaultQueue {
             waiting: Vec::new(),
             under_way: Vec::new(),
             end,
+            extension: Duration::ZERO,
         }
+    }
+
+    /// Returns how much longer than planned the run lasts: the longest delay of a fault so far.
+    pub(crate) fn extension(&self) -> Duration {
+        self.extension
     }
 
     /// Returns the faults that start now. A postponed fault keeps its duration.
     pub(crate) fn start_due_faults(&mut self, elapsed: Duration) -> Vec<PlannedFault> {
+        if let Some(oldest) = self.waiting.first() {
+            let delay = elapsed.saturating_sub(oldest.at);
+            self.extension = delay.clamp(self.extension, EXTENSION_MAX);
+        }
+        let end = self.end + self.extension;
         let mut candidates = Vec::new();
         // After the end, a fault that has been waiting would be healed at once.
-        if elapsed < self.end {
+        if elapsed < end {
             candidates.append(&mut self.waiting);
         }
         let due = self.planned.partition_point(|fault| fault.at <= elapsed);
@@ -45,7 +62,7 @@ impl FaultQueue {
             let is_overdue = |other: &PlannedFault| other.precedes(&fault);
             if self.is_free(&fault.action) && !self.under_way.iter().any(is_overdue) {
                 self.under_way.push(fault.clone());
-                started.push(fault.postponed_to(elapsed, self.end));
+                started.push(fault.postponed_to(elapsed, end));
             } else {
                 self.waiting.push(fault);
             }

@@ -101,7 +101,11 @@ impl Tree {
     fn handle_request(&self, request: Request) {
         match request {
             Request::Pause => self.pause(),
-            Request::Resume => self.descendants.signal_all(Signal::CONT),
+            Request::Resume => {
+                // The group comes first, as in `pause`.
+                self.signal_group(Signal::CONT);
+                self.descendants.signal_all(Signal::CONT);
+            }
             Request::Terminate if self.command.is_some() => self.signal_group(Signal::TERM),
             Request::Terminate => self.descendants.terminate(),
         }

@@ -15,10 +15,12 @@ mod leftover_keys;
 mod options;
 pub(crate) mod plan;
 mod progress;
+pub(crate) mod quarantine;
 pub(crate) mod report;
 pub(crate) mod run_log;
 pub(crate) mod runner;
 pub(crate) mod scenario;
+mod seeds;
 pub(crate) mod service;
 mod settings;
 pub(crate) mod shared_counter;
@@ -35,8 +37,9 @@ use redlock_console::question::{Answer, ask, check_terminal};
 use redlock_console::settings::{checked, file_of_environment};
 use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report, clock, output};
+use redlock_quorum::monitoring::Persistence;
 use redlock_quorum::{NodeFailure, NodeOptions, RedlockBuilder, Settings};
-use redlock_testing::ClientContainer;
+use redlock_testing::{ClientContainer, Durability};
 
 use self::judge::{Guarantees, RunVerdict, judge_run};
 pub use self::options::Args;
@@ -68,6 +71,9 @@ pub async fn run(mut args: Args, report: Report) -> Result<Exit, Failure> {
     if args.against_plain {
         return against_plain::run_comparison(args, report).await;
     }
+    if let Some(count) = args.seeds {
+        return seeds::run_seeds(args, count, report).await;
+    }
     run_once(&args, report, |report_data| args.print_verdict(report_data)).await
 }
 
@@ -81,13 +87,13 @@ async fn run_once(
     // Install the signal handlers first, so that a signal during startup still leads to a clean-up.
     let mut signals = Signals::listen(&ENDING)?;
     let seed = args.seed.map_or_else(crate::seed::random_seed, Ok)?;
-    let kind = NodeSource::parse(&args.nodes)?;
+    let kind = NodeSource::parse(&args.nodes, args.image.as_deref())?;
     let containers = match &args.instances {
         Some(instances) => instances.container_names()?,
         None => Vec::new(),
     };
     let given = Overrides {
-        instances: args.instance_count(&containers)?,
+        instances: args.instance_count(&kind, &containers)?,
         nodes: kind
             .node_names()
             .or_else(|| settings::node_names_from_config(args)),
@@ -99,6 +105,7 @@ async fn run_once(
     };
     let mut scenario = Scenario::load(&args.scenario, &given)?;
     scenario.stamping = args.stamping.unwrap_or(scenario.stamping);
+    scenario.has_finite_work = args.finite_work;
     check_service_fits(&scenario)?;
     let builder = settings::combine(args, &kind, &mut scenario);
     let settings = checked(builder.clone())?;
@@ -110,15 +117,25 @@ async fn run_once(
         [] => InstanceRoute::Proxied,
         [_, ..] => InstanceRoute::Direct,
     };
+    if let NodeSource::Image(image) = &kind {
+        report.notice(format_args!(
+            "starting containers of {image}; --image selects another image"
+        ));
+    }
     let targets = open_targets(&kind, &scenario, route).await?;
     for dropped in targets.remove_unsupported_faults(&mut scenario)? {
         report.notice(format_args!("skipped: {dropped}"));
     }
-    if kind != NodeSource::Local {
-        warn_of_unusable_nodes(builder, &scenario, &targets, report).await;
-    }
+    let volatile_nodes = if kind != NodeSource::Local {
+        inspect_nodes(builder, &scenario, &targets, report).await
+    } else if scenario.durability == Durability::Always {
+        BTreeSet::new()
+    } else {
+        (0..targets.node_count()).collect()
+    };
     let command = args.repeat_command(&kind, &scenario, seed);
-    let run = Run::new(kind, scenario, &settings, seed, targets, command);
+    let mut run = Run::new(kind, scenario, &settings, seed, targets, command);
+    run.guarantees.quarantine.volatile_nodes = volatile_nodes;
     let mut setup = args.prepare_setup(&run)?;
     setup.service = args.prepare_service(&run, &settings, &containers)?;
     if !args.command.is_empty()
@@ -210,21 +227,29 @@ async fn confirm_container_faults(
     ask(question + "Inject these faults? [y/N] ").await
 }
 
-/// Warns before the run about nodes that cannot vote, such as replicas. Clients would wait for
-/// these nodes until the run times out.
-async fn warn_of_unusable_nodes(
+/// Returns the nodes that are not known to be durable. Also warns about nodes that cannot vote, such
+/// as replicas, because clients would wait for them until the run times out.
+async fn inspect_nodes(
     builder: RedlockBuilder,
     scenario: &Scenario,
     targets: &Targets,
     report: Report,
-) {
+) -> BTreeSet<usize> {
+    let mut volatile_nodes: BTreeSet<usize> = (0..targets.node_count()).collect();
     let named = targets.urls_for_client(0).into_iter().zip(&scenario.nodes);
     let nodes = named.map(|(url, name)| NodeOptions::new(url).name(name));
     // An invalid node name or URL is reported later by the clients.
     let Ok(redlock) = builder.nodes(nodes).only_looks().connect().await else {
-        return;
+        return volatile_nodes;
     };
-    for node in redlock.nodes() {
+    for (index, node) in redlock.nodes().into_iter().enumerate() {
+        if node.facts().is_some_and(|facts| {
+            facts.persistence() == Persistence::Durable
+                && !facts.has_replicas()
+                && !facts.is_member()
+        }) {
+            volatile_nodes.remove(&index);
+        }
         match node.failure() {
             None | Some(NodeFailure::Quarantined { .. } | NodeFailure::NotObserved) => {}
             Some(failure) => report.notice(format_args!(
@@ -233,6 +258,7 @@ async fn warn_of_unusable_nodes(
             )),
         }
     }
+    volatile_nodes
 }
 
 /// Starts or attaches to the nodes of a run. Uses a blocking thread, because starting servers
@@ -336,7 +362,7 @@ impl Run {
         loop {
             let nodes = (0..self.targets.node_count()).collect();
             let found = match self.node_source {
-                NodeSource::Local => return BTreeSet::new(),
+                NodeSource::Local | NodeSource::Image(_) => return BTreeSet::new(),
                 NodeSource::Docker | NodeSource::Containers(_) | NodeSource::Urls(_) => {
                     target_nodes::read_keys(&self.targets, nodes, keys.to_vec()).await
                 }
@@ -361,6 +387,7 @@ impl Args {
         let mut setup = Setup {
             arguments: arguments.collect(),
             keys: lock_keys(&run.guarantees.key_prefix, run.scenario.work),
+            start_timeout: self.start_timeout.unwrap_or(options::START_TIMEOUT),
             ..Setup::default()
         };
         if let Some(directory) = &self.report {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use redlock_console::settings::{after_help, assignment};
-use redlock_console::{Failure, mask_passwords, output, quote};
+use redlock_console::{Failure, mask_passwords, mask_passwords_in_script, output, quote};
 
 use super::fenced_store::Stamping;
 use super::judge::Judgement;
@@ -13,6 +13,11 @@ use super::report::ReportData;
 use super::scenario::{self, BUILT_IN, CLIENTS_MAX, InstanceCount, Scenario};
 use super::service::InstanceSource;
 use super::target_nodes::NodeSource;
+
+/// How long the faults wait for the service's first lock, unless the user says otherwise.
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Upper bound of `--seeds`: about a day of runs.
+const SEEDS_MAX: u64 = 1000;
 
 const ABOUT: &str = "\
 Inject faults into nodes and clients, and check the guarantees
@@ -26,7 +31,8 @@ It also reports when locks were unavailable.
 To test that your own service uses its locks correctly, pass its command after `--`, or its \
 containers with --instances. Client faults then hit the instances of your service, and the \
 command in --check verifies its data. The scenario \"service\" injects each fault while an \
-instance holds a lock. See docs/chaos.md and docs/chaos-service.md for details.";
+instance holds a lock, and then checks that the service works again. \
+See docs/chaos.md and docs/chaos-service.md for details.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -35,6 +41,7 @@ Examples:
   redlock chaos --scenario majority-outage --config redlock.toml
   redlock chaos --nodes docker:redis-a,redis-b,redis-c
   redlock chaos --nodes docker --seed 7 --json | jq .verdict
+  redlock chaos --nodes docker --image valkey/valkey:9 --seeds 5
   redlock chaos --scenario clocks-in-turn --seed 7 --without clock-step
   redlock chaos --scenario paused-writer --against-plain
   redlock chaos --min-availability 99 --max-gap 15s
@@ -54,8 +61,9 @@ Environment of COMMAND:
 #[derive(Clone, clap::Args)]
 #[command(about = "Inject faults into nodes and clients, and check the guarantees", long_about = ABOUT, after_long_help = after_help_text())]
 pub struct Args {
-    /// The nodes to test. `local` starts Redis servers on this machine. `docker` uses the
-    /// containers of `make docker-up`. `docker:NAME,NAME` and `compose:PROJECT` use your own
+    /// The nodes to test. `local` starts Redis servers on this machine. `docker` starts temporary
+    /// containers, or uses those of `make docker-up` if they are running.
+    /// `docker:NAME,NAME` and `compose:PROJECT` use your own
     /// containers, which are killed, restarted and paused, but keep their data. A comma-separated
     /// list of URLs uses existing servers; only the test's own connections to them get faults.
     #[arg(
@@ -64,6 +72,10 @@ pub struct Args {
         value_name = "local|docker|docker:NAME,...|compose:PROJECT|URL,..."
     )]
     pub(super) nodes: String,
+    /// The Redis or Valkey image from which `--nodes docker` starts temporary containers [default:
+    /// REDLOCK_NODE_IMAGE, or redis:7-alpine].
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) image: Option<String>,
     /// Do not ask for confirmation before injecting faults into your containers.
     #[arg(short, long)]
     pub(super) yes: bool,
@@ -82,6 +94,10 @@ pub struct Args {
     /// Seed that determines the faults, their targets and their timing [default: random].
     #[arg(long)]
     pub(super) seed: Option<u64>,
+    /// Run with this many consecutive seeds, and stop at the first run that is not clean. The report
+    /// and the exit code are those of the last run.
+    #[arg(long, value_name = "N", conflicts_with = "against_plain", value_parser = clap::value_parser!(u64).range(1..=SEEDS_MAX))]
+    pub(super) seeds: Option<u64>,
     /// Skip one type of fault, such as `clock-step`. With the same seed, all other faults stay the
     /// same, so you can compare two runs. Repeatable.
     #[arg(long, value_name = "NEMESIS")]
@@ -96,10 +112,11 @@ pub struct Args {
     /// Override one setting, as in `--set ttl=5s`. Repeatable.
     #[arg(long, value_name = "SETTING=VALUE", value_parser = assignment)]
     pub(super) set: Vec<(String, String)>,
-    /// Fail if locks were available for less than this percentage of the time.
+    /// Fail if locks were available to the built-in clients for less than this percentage of the
+    /// time.
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     min_availability: Option<f64>,
-    /// Fail if a requested lock was unavailable for longer than this.
+    /// Fail if a lock was unavailable to the built-in clients for longer than this.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     max_gap: Option<Duration>,
     /// Run the scenario twice with the same seed, first with plain Redlock and then with this
@@ -119,6 +136,17 @@ pub struct Args {
     /// the instances are still running. An exit code other than 0 is a violation.
     #[arg(long, value_name = "COMMAND", value_parser = parse_shell_command)]
     pub(super) check: Option<String>,
+    /// Fail if your service made no progress with one of its locks for longer than this. Faults
+    /// count too: the scenario "service" has outages of 6 s.
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    max_service_gap: Option<Duration>,
+    /// How long the faults wait for the first lock of your service [default: 1m].
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub(super) start_timeout: Option<Duration>,
+    /// Declare that your service may run out of work. Otherwise a run is inconclusive if running
+    /// instances stop asking for their locks.
+    #[arg(long)]
+    pub(super) finite_work: bool,
     /// Overrides how the scenario's store uses fencing tokens.
     #[arg(skip)]
     pub(super) stamping: Option<Stamping>,
@@ -166,10 +194,23 @@ impl Args {
     /// # Errors
     ///
     /// Fails if `--instances` does not fit the command or the nodes.
-    pub(super) fn instance_count(&self, containers: &[String]) -> Result<InstanceCount, Failure> {
+    pub(super) fn instance_count(
+        &self,
+        nodes: &NodeSource,
+        containers: &[String],
+    ) -> Result<InstanceCount, Failure> {
         let has_command = !self.command.is_empty();
         match &self.instances {
             None if has_command => Ok(InstanceCount::OfScenario),
+            None if self.max_service_gap.is_some()
+                || self.start_timeout.is_some()
+                || self.finite_work =>
+            {
+                Err(Failure::Usage(
+                    "--max-service-gap, --start-timeout and --finite-work need your service: pass its \
+                     command after `--`, or its containers with --instances",
+                ))
+            }
             None => Ok(InstanceCount::None),
             Some(InstanceSource::Copies(count)) if has_command => {
                 Ok(InstanceCount::Exactly(*count))
@@ -180,10 +221,12 @@ impl Args {
             Some(_) if has_command => Err(Failure::Usage(
                 "give either containers with --instances or a command after `--`, not both",
             )),
-            Some(_) if self.nodes == "local" => Err(Failure::Usage(
-                "containers cannot reach local nodes; pass the nodes that they use, as in \
-                 `--nodes compose:PROJECT`",
-            )),
+            Some(_) if matches!(nodes, NodeSource::Local | NodeSource::Image(_)) => {
+                Err(Failure::Usage(
+                    "containers cannot reach local nodes or temporary containers; pass the nodes that \
+                 they use, as in `--nodes compose:PROJECT`",
+                ))
+            }
             Some(_) => Ok(InstanceCount::Exactly(containers.len())),
         }
     }
@@ -193,7 +236,12 @@ impl Args {
         if self.json {
             return output::print_json(&report_data.as_json());
         }
-        output::print(&report_data.as_text())?;
+        self.print_text_verdict(&report_data.as_text())
+    }
+
+    /// Prints the text of a verdict, and where its report is.
+    pub(super) fn print_text_verdict(&self, text: &str) -> Result<(), Failure> {
+        output::print(text)?;
         match &self.report {
             Some(directory) => output::print(&format!(
                 "report: {}\n",
@@ -203,12 +251,24 @@ impl Args {
         }
     }
 
-    /// Describes the user's thresholds (`--min-availability`, `--max-gap`) that the run missed. A
+    /// Describes the user's thresholds, such as `--max-gap`, that the run missed. A
     /// missed threshold fails the run even if the lock kept all of its guarantees.
     pub(super) fn missed_thresholds(&self, judgement: &Judgement) -> Vec<String> {
         let share = judgement.availability.share * 100.0;
         let gap = judgement.availability.longest_gap();
         let mut missed = Vec::new();
+        if let Some(most) = self.max_service_gap
+            && let Some(slowest) = judgement.slowest_service_lock()
+            && slowest.longest_gap > most
+        {
+            missed.push(format!(
+                "the service made no progress with {} for {:.1} s, which is above the \
+                 --max-service-gap of {}",
+                slowest.lock.escape_debug(),
+                slowest.longest_gap.as_secs_f64(),
+                output::setting(most)
+            ));
+        }
         if let Some(least) = self.min_availability
             && share < least
         {
@@ -238,7 +298,7 @@ impl Args {
     ) -> String {
         let nodes = match kind {
             NodeSource::Local => "local".to_owned(),
-            NodeSource::Docker => "docker".to_owned(),
+            NodeSource::Docker | NodeSource::Image(_) => "docker".to_owned(),
             NodeSource::Containers(names) => format!("docker:{}", names.join(",")),
             NodeSource::Urls(_) => format!("redis://{}", scenario.nodes.join(",redis://")),
         };
@@ -252,6 +312,9 @@ impl Args {
             format!("--clients {} --seed {seed}", scenario.clients),
         ]
         .into();
+        if let NodeSource::Image(image) = kind {
+            words.push(format!("--image {}", quote(image)));
+        }
         if let Some(file) = &self.config {
             words.push(format!("--config {}", quote(&file.to_string_lossy())));
         }
@@ -265,20 +328,35 @@ impl Args {
         if let Some(least) = self.min_availability {
             words.push(format!("--min-availability {least}"));
         }
-        if let Some(most) = self.max_gap {
-            words.push(format!("--max-gap {}", compact(most)));
+        for (flag, value) in [
+            ("--max-gap", self.max_gap),
+            ("--max-service-gap", self.max_service_gap),
+            ("--start-timeout", self.start_timeout),
+        ] {
+            words.extend(value.map(|value| format!("{flag} {}", compact(value))));
+        }
+        if self.finite_work {
+            words.push("--finite-work".to_owned());
         }
         if let Some(instances) = &self.instances {
             words.push(format!("--instances {}", quote(&instances.as_argument())));
         }
         if let Some(check) = &self.check {
-            words.push(format!("--check {}", quote(&mask_passwords(check))));
+            words.push(format!(
+                "--check {}",
+                quote(&mask_passwords_in_script(check))
+            ));
         }
         if !self.command.is_empty() {
             words.push("--".to_owned());
         }
         for word in &self.command {
-            words.push(quote(&mask_passwords(&word.to_string_lossy())));
+            let word = word.to_string_lossy();
+            let masked = match words.last().map(String::as_str) {
+                Some("-c") => mask_passwords_in_script(&word),
+                Some(_) | None => mask_passwords(&word),
+            };
+            words.push(quote(&masked));
         }
         words.join(" ")
     }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use redlock_testing::{Clients, Data, Nemesis};
+use redlock_testing::{Clients, Nemesis};
 
+use super::quarantine::Quarantine;
 use super::scenario::{
     ClientFault, Fault, FaultCommand, FaultKind, Scenario, Timing, VictimCount, Victims,
     fault_phase_end,
@@ -68,16 +69,15 @@ pub(crate) enum FaultAction {
 /// healthy node or client to hit. If all draws fail, no fault is planned for that moment.
 const DRAW_ATTEMPTS_MAX: u32 = 8;
 
-/// Plans the faults of a run that are not aimed, sorted by start time. `quarantine` is how long a
-/// node's votes do not count after it has lost its data.
+/// Plans the faults of a run that are not aimed, sorted by start time.
 pub(crate) fn plan_faults(
     scenario: &Scenario,
-    quarantine: Duration,
+    quarantine: &Quarantine,
     seed: u64,
 ) -> Vec<PlannedFault> {
     let mut planner = Planner {
         end: fault_phase_end(scenario.duration),
-        quarantine,
+        quarantine: quarantine.clone(),
         rng: Random::new(seed),
         nodes: vec![FaultyPeriods::default(); scenario.nodes.len()],
         clients: vec![FaultyPeriods::default(); scenario.exposed_clients().len()],
@@ -193,7 +193,7 @@ impl FaultyPeriods {
 struct Planner {
     /// The time by which all faults are healed.
     end: Duration,
-    quarantine: Duration,
+    quarantine: Quarantine,
     rng: Random,
     /// For each node, the periods in which it is faulty and must not get another fault.
     nodes: Vec<FaultyPeriods>,
@@ -264,6 +264,8 @@ impl Planner {
                     FaultKind::Client(_) => {
                         most_clients.saturating_sub(count_faulty(&self.clients, &period))
                     }
+                    // The fault would have to wait for the end of the client's cut.
+                    FaultKind::Node(Nemesis::Cut) if self.is_client_cut_off(&period) => 0,
                     // A script flush or clock step does not count as taking a node down, so the
                     // limit on faulty nodes does not apply.
                     FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => {
@@ -282,6 +284,19 @@ impl Planner {
             }
             at += random.every.draw(&mut self.rng);
         }
+    }
+
+    fn is_client_cut_off(&self, period: &Range<Duration>) -> bool {
+        self.planned.iter().any(|other| {
+            let is_cut = matches!(
+                other.action,
+                FaultAction::Client {
+                    fault: ClientFault::Cut,
+                    ..
+                }
+            );
+            is_cut && other.at <= period.end && Some(period.start) <= other.until
+        })
     }
 
     /// Draws the period of a fault that starts at `at`. The period is cut off at the end of the
@@ -346,16 +361,16 @@ impl Planner {
             }
             FaultKind::Node(_) | FaultKind::Client(_) | FaultKind::Command(_) => Vec::new(),
         };
-        let aftermath = match origin {
-            // Reserve no recovery time after a scheduled fault: the scenario's own timing decides
-            // when the next fault follows.
-            FaultOrigin::Scheduled { .. } => Duration::ZERO,
-            FaultOrigin::Random => self.recovery_time(&fault.kind),
-        };
         let name = fault.name;
-        let busy = at..period.end + aftermath;
         for victim in victims {
             let node = *victim;
+            let aftermath = match origin {
+                // Reserve no recovery time after a scheduled fault: the scenario's own timing
+                // decides when the next fault follows.
+                FaultOrigin::Scheduled { .. } => Duration::ZERO,
+                FaultOrigin::Random => self.time_reserved_after(&fault.kind, node),
+            };
+            let busy = at..period.end + aftermath;
             let acts = match &fault.kind {
                 FaultKind::Client(fault) => vec![FaultAction::Client {
                     client: self.first_client + victim,
@@ -379,7 +394,7 @@ impl Planner {
                         .collect()
                 }
             };
-            self.faulty_periods(fault)[*victim].0.push(busy.clone());
+            self.faulty_periods(fault)[*victim].0.push(busy);
             let planned = acts.into_iter().map(|act| PlannedFault {
                 at,
                 until,
@@ -392,17 +407,13 @@ impl Planner {
         }
     }
 
-    fn recovery_time(&self, kind: &FaultKind) -> Duration {
+    fn time_reserved_after(&self, kind: &FaultKind, victim: usize) -> Duration {
         match kind {
-            FaultKind::Node(
-                Nemesis::Kill { data: Data::Lost }
-                | Nemesis::Restart { data: Data::Lost }
-                | Nemesis::FlushAll,
-            )
-            | FaultKind::Command(_) => self.quarantine + RECOVERY_TIME,
+            FaultKind::Command(_) => self.quarantine.length + RECOVERY_TIME,
             // A script flush or clock step does not count as taking a node down.
             FaultKind::Node(Nemesis::ScriptFlush | Nemesis::ClockStep { .. }) => Duration::ZERO,
-            FaultKind::Node(_) | FaultKind::Route { .. } | FaultKind::Client(_) => RECOVERY_TIME,
+            FaultKind::Node(nemesis) => self.quarantine.after(victim, nemesis) + RECOVERY_TIME,
+            FaultKind::Route { .. } | FaultKind::Client(_) => RECOVERY_TIME,
         }
     }
 }

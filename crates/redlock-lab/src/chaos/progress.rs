@@ -74,6 +74,9 @@ impl Progress {
     }
 
     fn status_line(&self, log: &RunLog) -> String {
+        if log.began_at == 0 && log.service.started_at.is_some() {
+            return "        waiting for the service to acquire its first lock".to_owned();
+        }
         if log.began_at == 0 {
             return "        the clients are connecting to the nodes".to_owned();
         }
@@ -91,8 +94,8 @@ impl Progress {
             .faults
             .iter()
             .filter(|applied| applied.healed_at.is_none());
-        // Show the planned duration only until it has passed. On a slow machine, a run continues
-        // beyond it until the clients have made the required number of counter increments.
+        // Show the planned duration only until it has passed. A run continues beyond it for
+        // postponed faults, for the service's recovery, and for the required counter increments.
         let all = if elapsed < self.duration {
             format!(" of {}", self.duration.as_secs())
         } else {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use redlock_console::mask_passwords;
+use redlock_console::mask_passwords_in_script;
 use redlock_testing::history::LeftKey;
 use redlock_testing::{Clients, Nemesis};
 
@@ -22,7 +22,7 @@ pub(crate) struct RunLog {
     /// When the first client was started.
     pub(crate) started_at: u64,
     /// When the fault phase began. Faults are scheduled from this time. The phase begins once all
-    /// clients are ready and a lock has been acquired; until then, this is 0. If the run ends
+    /// clients and the service are ready; until then, this is 0. If the run ends
     /// before the phase begins, this is set to `started_at`.
     pub(crate) began_at: u64,
     /// When the last fault was healed.
@@ -413,7 +413,10 @@ impl RunLog {
             FaultAction::Node { nemesis, .. } => self.describe_nemesis(nemesis),
             FaultAction::Client { fault, .. } => fault.participle().to_owned(),
             FaultAction::Command { command, .. } => {
-                format!("hit by the command {:?}", mask_passwords(&command.run))
+                format!(
+                    "hit by the command {:?}",
+                    mask_passwords_in_script(&command.run)
+                )
             }
         };
         format!("{} {what} ({name})", self.victim_name(act))
@@ -491,6 +494,12 @@ impl RunLog {
             .entry((node, key, value))
             .or_insert((began, began));
         times.1 = began;
+    }
+
+    /// Returns when a fault was last healed, or else when the fault phase began.
+    pub(crate) fn last_healing(&self) -> u64 {
+        let healings = self.faults.iter().filter_map(|fault| fault.healed_at);
+        healings.max().unwrap_or(self.began_at)
     }
 
     /// Returns the nodes that have no active fault.

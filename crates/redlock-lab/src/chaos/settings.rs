@@ -35,6 +35,7 @@ fn placeholder_settings_builder(
         NodeSource::Containers(_)
         | NodeSource::Local
         | NodeSource::Docker
+        | NodeSource::Image(_)
         | NodeSource::Urls(_) => {
             format!("redis://127.0.0.1:{node}")
         }

@@ -14,11 +14,17 @@ use redlock_testing::{
 
 use super::scenario::{ClientFault, Fault, FaultKind, Scenario};
 
+/// The image of temporary containers, unless the user names another.
+const DEFAULT_IMAGE: &str = "redis:7-alpine";
+
 /// Where the nodes of a run come from, as chosen with `--nodes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NodeSource {
     Local,
+    /// The running containers of `make docker-up`.
     Docker,
+    /// Temporary containers of this image.
+    Image(String),
     /// Existing containers that the user has set up, by name.
     Containers(Vec<String>),
     Urls(Vec<String>),
@@ -38,6 +44,8 @@ pub(crate) struct Targets {
     routing: Routing,
     /// The display names of the nodes. Empty for local nodes, which are identified by number.
     names: Vec<String>,
+    /// The names of temporary containers, which reports identify by number.
+    temporary_containers: Vec<String>,
     directory: Option<PathBuf>,
     /// The nodes that are members of a Redis Cluster. Clients discover the members' real addresses
     /// from these nodes, and so bypass any proxy.
@@ -53,12 +61,15 @@ enum Routing {
 }
 
 impl NodeSource {
-    /// Parses `--nodes`. For a Compose project, this blocks while it looks up the containers.
-    pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
+    /// Parses `--nodes` and `--image`. Blocks while it looks up containers.
+    pub(crate) fn parse(text: &str, image: Option<&str>) -> Result<Self, Failure> {
+        if image.is_some() && text != "docker" {
+            return Err(Failure::Usage("--image needs `--nodes docker`"));
+        }
         let list = |text: &str| text.split(',').map(|item| item.trim().to_owned()).collect();
         Ok(match (text, text.split_once(':')) {
             ("local", _) => Self::Local,
-            ("docker", _) => Self::Docker,
+            ("docker", _) => Self::choose_docker_nodes(image),
             (_, Some(("docker", names))) => Self::Containers(list(names)),
             (_, Some(("compose", project))) => {
                 Self::Containers(DockerNodes::names_in_project(project)?)
@@ -67,21 +78,34 @@ impl NodeSource {
         })
     }
 
+    fn choose_docker_nodes(image: Option<&str>) -> Self {
+        let mut standard = DockerNodes::STANDARD.into_iter();
+        match image {
+            Some(image) => Self::Image(image.to_owned()),
+            None if standard.any(|name| DockerNodes::attach([name]).is_ok()) => Self::Docker,
+            None => {
+                let named = env::var("REDLOCK_NODE_IMAGE").ok();
+                let named = named.filter(|image| !image.is_empty());
+                Self::Image(named.unwrap_or_else(|| DEFAULT_IMAGE.to_owned()))
+            }
+        }
+    }
+
     /// Whether the nodes belong to this project, and so have neither a login nor TLS.
     pub(crate) fn is_ours(&self) -> bool {
-        matches!(self, Self::Local | Self::Docker)
+        matches!(self, Self::Local | Self::Docker | Self::Image(_))
     }
 
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Local => "local",
-            Self::Docker | Self::Containers(_) => "docker",
+            Self::Docker | Self::Image(_) | Self::Containers(_) => "docker",
             Self::Urls(_) => "by URL",
         }
     }
 
     /// Returns the display names of the nodes: container names, or host and port for nodes given by
-    /// URL. Returns `None` for local nodes, because the scenario determines their number and names.
+    /// URL. Returns `None` for nodes that the run starts, because the scenario names them.
     pub(crate) fn node_names(&self) -> Option<Vec<String>> {
         let name = |url: &String| {
             let host = url.rsplit('@').next().unwrap_or_default();
@@ -90,7 +114,7 @@ impl NodeSource {
                 .to_owned()
         };
         match self {
-            Self::Local => None,
+            Self::Local | Self::Image(_) => None,
             Self::Docker => Some(DockerNodes::STANDARD.map(str::to_owned).to_vec()),
             Self::Containers(names) => Some(names.clone()),
             Self::Urls(urls) => Some(urls.iter().map(name).collect()),
@@ -106,6 +130,7 @@ impl Targets {
         instance_route: InstanceRoute,
     ) -> Result<Self, Failure> {
         let mut directory = None;
+        let mut temporary_containers = Vec::new();
         let nodes: Box<dyn Nodes> = match kind {
             NodeSource::Local => {
                 let cluster = start_local_cluster(scenario)?;
@@ -113,6 +138,11 @@ impl Targets {
                 Box::new(cluster)
             }
             NodeSource::Docker => Box::new(DockerNodes::attach(DockerNodes::STANDARD)?),
+            NodeSource::Image(image) => {
+                let nodes = DockerNodes::start(image, scenario.nodes.len())?;
+                temporary_containers.extend(nodes.names().map(str::to_owned));
+                Box::new(nodes)
+            }
             NodeSource::Containers(names) => {
                 let password = env::var("REDLOCK_PASSWORD").ok();
                 Box::new(DockerNodes::of_others(names, password.as_deref())?)
@@ -120,14 +150,14 @@ impl Targets {
             NodeSource::Urls(urls) => Box::new(attach_remote_nodes(urls)?),
         };
         let members = match kind {
-            NodeSource::Local | NodeSource::Docker => Vec::new(),
+            NodeSource::Local | NodeSource::Docker | NodeSource::Image(_) => Vec::new(),
             NodeSource::Containers(_) | NodeSource::Urls(_) => (0..nodes.count())
                 .filter(|node| is_cluster_member(&*nodes, *node))
                 .collect(),
         };
         // Containers always get proxies. A container's address may change on restart, and the proxy
         // keeps the clients' URLs working. The proxies also tell the connections of instances apart.
-        let needs_proxies = matches!(kind, NodeSource::Containers(_))
+        let needs_proxies = matches!(kind, NodeSource::Image(_) | NodeSource::Containers(_))
             || scenario.instances > 0
             || node_and_network_faults(scenario)
                 .any(|nemesis| nodes.check(&nemesis) == Err(Refusal::NoProxy));
@@ -139,6 +169,7 @@ impl Targets {
         Ok(Self {
             routing: way,
             names: kind.node_names().unwrap_or_default(),
+            temporary_containers,
             directory,
             cluster_members: members,
             instance_route,
@@ -228,6 +259,11 @@ impl Targets {
         self.directory.as_deref()
     }
 
+    /// Returns the name of a node's container, if the run has started that container.
+    pub(crate) fn temporary_container(&self, node: usize) -> Option<String> {
+        self.temporary_containers.get(node).cloned()
+    }
+
     pub(crate) fn node_count(&self) -> usize {
         self.nodes().count()
     }
@@ -298,7 +334,7 @@ pub(crate) async fn relocate_node(targets: &Arc<Targets>, node: usize) -> Result
     let kill = Nemesis::Kill { data: Data::Kept };
     let is_container = matches!(
         targets.source,
-        NodeSource::Docker | NodeSource::Containers(_)
+        NodeSource::Docker | NodeSource::Image(_) | NodeSource::Containers(_)
     );
     if !is_container || targets.nodes().check(&kill).is_err() {
         return Ok(());

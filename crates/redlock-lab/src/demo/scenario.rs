@@ -79,6 +79,8 @@ pub(super) fn draw_scenario(nodes: usize, workers: usize, seed: u64) -> Scenario
         duration: end + end / FAULT_FREE_DIVISOR,
         clients: workers,
         instances: 0,
+        recovery: None,
+        has_finite_work: false,
         stamping: Stamping::default(),
         work: Workload {
             resources: 1,

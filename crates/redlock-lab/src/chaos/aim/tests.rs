@@ -83,6 +83,7 @@ impl Scene {
 #[test]
 fn a_holder_is_hit_within_its_hold_and_until_another_instance_has_the_lock() {
     let mut scene = Scene::new();
+    scene.log.service.locks = ObservedLocks::new(1);
     scene.take(0, "a", 100);
     assert_eq!(scene.poll(150), AimStep::Wait);
     scene.release("a", 200);
@@ -161,4 +162,64 @@ fn a_busy_lock_does_not_attract_all_faults() {
     assert_eq!(scene.poll(2000), AimStep::WaitUntil(3000 * MS));
     scene.take(2, "rare", 2100);
     assert_eq!(scene.apply(2100), 2);
+}
+
+#[test]
+fn paused_holder_resumes_within_its_successors_hold() {
+    let mut scene = Scene::new();
+    scene.aimer.planned[0].aim.until = Until::MidHold;
+    scene.aimer.planned[0].healing_position = 0.25;
+    scene.aimer.planned[0].lasts = Duration::ZERO;
+    scene.log.service.locks = ObservedLocks::new(1);
+    scene.take(0, "a", 100);
+    scene.release("a", 108);
+    scene.take(0, "a", 1000);
+    scene.apply(1004);
+    scene.take(1, "a", 1600);
+    assert!(!scene.heals(1600));
+    assert_eq!(scene.aimer.heals_at(), Some(1602 * MS));
+    assert!(scene.heals(1602));
+}
+
+/// The bug: a fault missed a brief lock, and counted as a hit because its victim was the leader.
+#[test]
+fn leaders_lock_does_not_turn_a_miss_into_a_hit() {
+    let mut scene = Scene::new();
+    scene.take(0, "leader", 900);
+    scene.take(0, "a", 1000);
+    scene.apply(1000);
+    scene.release("a", 1002);
+    assert_eq!(scene.log.hits().count(), 0);
+}
+
+/// The bug: a pause of the new process counted as a hit on the killed process's unexpired key.
+#[test]
+fn restarted_instance_does_not_hold_its_predecessors_lock() {
+    let mut scene = Scene::new();
+    scene.take(0, "a", 1000);
+    scene.apply(1000);
+    scene.log.service.locks.handle_restart(0, 1100 * MS);
+    assert_eq!(scene.log.service.locks.open_holds(1200 * MS).count(), 0);
+    let mut later = scene.log.faults[0].clone();
+    later.at = 1200 * MS;
+    later.applied_at = 1200 * MS;
+    assert!(scene.log.hit_by(&later).is_none());
+    assert_eq!(scene.log.hits().count(), 1);
+}
+
+#[test]
+fn only_a_fault_that_has_never_succeeded_outlasts_the_fault_phase() {
+    let mut scene = Scene::new();
+    scene.take(0, "a", 60_000);
+    scene.apply(60_000);
+    scene.take(1, "a", 60_600);
+    assert!(scene.heals(60_630));
+    assert_eq!(scene.poll(60_700), AimStep::Wait);
+    assert!(scene.aimer.is_idle());
+
+    let mut scene = Scene::new();
+    scene.poll(71_000);
+    assert!(!scene.aimer.is_idle());
+    scene.poll(72_000);
+    assert!(scene.aimer.is_idle());
 }

@@ -1,10 +1,11 @@
 use super::super::plan::plan_faults;
+use super::super::quarantine::Quarantine;
 use super::super::scenario::Scenario;
 use super::*;
 
 fn queue(faults: &str) -> FaultQueue {
     let text = format!("about = 'x'\nduration = '15s'\n[[fault]]\nnemesis = 'kill'\n{faults}");
-    let plan = plan_faults(&Scenario::of_text(&text), Duration::ZERO, 1);
+    let plan = plan_faults(&Scenario::of_text(&text), &Quarantine::default(), 1);
     FaultQueue::new(plan, seconds(12))
 }
 
@@ -32,4 +33,18 @@ fn faults_that_the_plan_overlaps_do_not_wait_for_each_other() {
     assert_eq!(queue.start_due_faults(seconds(1)).len(), 1);
     assert_eq!(queue.start_due_faults(seconds(3)).len(), 1);
     assert_eq!(queue.start_due_faults(seconds(5)), []);
+}
+
+/// The bug: with slow healings, most repetitions missed the end, and the run was inconclusive.
+#[test]
+fn run_is_extended_until_postponed_faults_have_been_injected() {
+    let mut queue = queue("nodes = 'next'\nevery = '2s'\nfor = '1s'");
+    for at in [1, 7, 13, 19, 25, 31] {
+        let started = queue.start_due_faults(seconds(at));
+        assert_eq!(started[0].until, Some(seconds(at + 1)));
+        assert_eq!(queue.start_due_faults(seconds(at + 5)), []);
+        queue.handle_healed(&started[0].action);
+    }
+    assert_eq!(queue.overdue_faults(), []);
+    assert_eq!(queue.extension(), seconds(20));
 }

@@ -36,11 +36,11 @@ impl AvailabilityGap {
 }
 
 impl Availability {
-    pub(super) fn of(log: &RunLog) -> Self {
+    pub(super) fn until(end: u64, log: &RunLog) -> Self {
         let mut resources: BTreeMap<usize, Vec<(u64, UsageChange)>> = BTreeMap::new();
         let mut span = |resource: usize, from: u64, until: u64, changes: [UsageChange; 2]| {
             let from = from.max(log.began_at);
-            let until = until.min(log.ended_at);
+            let until = until.min(end);
             if from < until {
                 resources
                     .entry(resource)
@@ -61,7 +61,7 @@ impl Availability {
             {
                 // The time in which a client was paused does not count as waiting.
                 for (_, pause) in client_pauses(log).filter(|(paused, _)| *paused == number) {
-                    let over = pause.healed_at.unwrap_or(log.ended_at);
+                    let over = pause.healed_at.unwrap_or(end);
                     if pause.at < until && from < over {
                         span(resource, from, pause.at, WAIT);
                         from = over;
@@ -76,8 +76,8 @@ impl Availability {
             .flat_map(|(resource, changes)| find_gaps(resource, changes))
             .collect();
         let missing: f64 = gaps.iter().map(|gap| gap.length().as_secs_f64()).sum();
-        let all = Duration::from_nanos(log.ended_at.saturating_sub(log.began_at)).as_secs_f64()
-            * count as f64;
+        let all =
+            Duration::from_nanos(end.saturating_sub(log.began_at)).as_secs_f64() * count as f64;
         let share = if all > 0.0 { 1.0 - missing / all } else { 0.0 };
         Self { share, gaps }
     }

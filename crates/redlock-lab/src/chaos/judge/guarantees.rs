@@ -1,15 +1,17 @@
 //! The guarantees that the lock gives with the run's settings, and the periods in which faults
 //! broke the assumptions behind them.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
 use redlock_console::settings::value_of;
 use redlock_quorum::Settings;
 use redlock_testing::history::{Assumption, Breach};
-use redlock_testing::{Clients, ClockStep, Data, Nemesis};
+use redlock_testing::{Clients, ClockStep, Nemesis};
 
 use super::super::plan::FaultAction;
+use super::super::quarantine::Quarantine;
 use super::super::run_log::{AppliedFault, RunLog};
 use super::super::scenario::ClientFault;
 use super::nanos;
@@ -38,7 +40,7 @@ pub(crate) struct Guarantees {
     pub(crate) drift: Duration,
     /// How much faster than real time a clock may run, in parts per million.
     pub(crate) drift_ppm: i64,
-    pub(crate) quarantine: Duration,
+    pub(crate) quarantine: Quarantine,
     /// The prefix of all keys.
     pub(crate) key_prefix: String,
     /// How long a failed attempt may take to delete its keys.
@@ -68,7 +70,10 @@ impl Guarantees {
                 .saturating_sub(settings.validity_after(Duration::ZERO))
                 .max(ttl / 100),
             drift_ppm: drift_ppm.max(DRIFT_PPM),
-            quarantine: settings.quarantine(),
+            quarantine: Quarantine {
+                length: settings.quarantine(),
+                volatile_nodes: BTreeSet::new(),
+            },
             key_prefix: value_of(settings, "key_prefix"),
             rollback_within: settings.node_timeout() + ROLLBACK_TIME,
             // A waiter may have to wait for the current holder to finish (`longest_hold`), or for a
@@ -137,14 +142,15 @@ impl Guarantees {
                 } if *victim != client => {
                     continue;
                 }
-                FaultAction::Node { nemesis, .. } => match self.recovery_time(nemesis) {
+                FaultAction::Node { node, nemesis } => match self.recovery_time(*node, nemesis) {
                     Some(aftermath) => (1, aftermath),
                     None => continue,
                 },
                 // A command may have done anything, even emptied a node.
-                FaultAction::Command { node, .. } => {
-                    (node.map_or(stops, |_| 1), self.quarantine + Self::RECONNECT)
-                }
+                FaultAction::Command { node, .. } => (
+                    node.map_or(stops, |_| 1),
+                    self.quarantine.length + Self::RECONNECT,
+                ),
                 FaultAction::Client { .. } => continue,
             };
             changes.push((applied.at, weight));
@@ -173,11 +179,8 @@ impl Guarantees {
 
     /// Returns how long a node may remain unable to vote after the fault has ended, or `None` if
     /// the fault never keeps a node from voting.
-    pub(super) fn recovery_time(&self, nemesis: &Nemesis) -> Option<Duration> {
+    pub(super) fn recovery_time(&self, node: usize, nemesis: &Nemesis) -> Option<Duration> {
         match nemesis {
-            Nemesis::Kill { data: Data::Lost }
-            | Nemesis::Restart { data: Data::Lost }
-            | Nemesis::FlushAll => Some(self.quarantine + Self::RECONNECT),
             Nemesis::ScriptFlush | Nemesis::ClockRate { .. } => None,
             // A backward step extends the life of existing keys by the size of the step.
             Nemesis::ClockStep {
@@ -188,13 +191,14 @@ impl Guarantees {
             Nemesis::ClockStep {
                 step: ClockStep::Forward(_),
             } => Some(self.max_ttl + self.drift + Self::RECONNECT),
-            Nemesis::Kill { data: Data::Kept }
-            | Nemesis::Restart { data: Data::Kept }
+            Nemesis::Kill { .. }
+            | Nemesis::Restart { .. }
+            | Nemesis::FlushAll
             | Nemesis::Pause
             | Nemesis::Cut
             | Nemesis::Link { .. }
             | Nemesis::MemoryFull
-            | _ => Some(Self::RECONNECT),
+            | _ => Some(self.quarantine.after(node, nemesis) + Self::RECONNECT),
         }
     }
 }

@@ -82,7 +82,7 @@ pub(crate) fn was_node_faulty(
         } => {
             *hit_node == node
                 && fault_overlaps(applied, time)
-                && guarantees.recovery_time(nemesis).is_some()
+                && guarantees.recovery_time(node, nemesis).is_some()
         }
         FaultAction::Command { node: hit_node, .. } => {
             hit_node.is_none_or(|hit_node| hit_node == node) && fault_overlaps(applied, time)

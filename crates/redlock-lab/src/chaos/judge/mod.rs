@@ -4,8 +4,11 @@ mod availability;
 mod guarantees;
 mod latency;
 pub(super) mod leftovers;
+mod lock_usage;
 mod plan_coverage;
 mod service_coverage;
+mod service_figures;
+pub(super) mod stalls;
 mod starvation;
 #[cfg(test)]
 mod tests;
@@ -24,6 +27,8 @@ use self::availability::AvailabilityGap;
 pub(crate) use self::guarantees::Guarantees;
 use self::guarantees::client_pauses;
 pub(crate) use self::latency::Latency;
+pub(crate) use self::service_figures::LockFigures;
+use self::stalls::{Stall, StallKind};
 pub(crate) use self::starvation::Starvation;
 use super::event::{Sharing, resource_name};
 use super::fenced_store::WriteOutcome;
@@ -41,13 +46,17 @@ pub(crate) struct Judgement {
     pub(crate) failures: Vec<String>,
     pub(crate) violations: Vec<Violation>,
     /// The violations that the history checker does not know.
-    pub(crate) data_violations: Vec<DataViolation>,
+    pub(crate) other_violations: Vec<OtherViolation>,
     /// The violations that are excused because a fault broke an assumption.
     pub(crate) excused: Vec<Violation>,
     /// Each planned part of the run that did not take place, as a sentence without a full stop.
     pub(crate) untested: Vec<String>,
     /// The clients that could not acquire a lock, longest wait first.
     pub(crate) starved: Vec<Starvation>,
+    /// The figures of the service's locks.
+    pub(crate) service_locks: Vec<LockFigures>,
+    pub(crate) stalls: Vec<Stall>,
+    /// This and the following figures describe the tool's own clients.
     pub(crate) counts: Counts,
     pub(crate) availability: Availability,
     pub(crate) latency: Latency,
@@ -56,9 +65,9 @@ pub(crate) struct Judgement {
     pub(crate) recoveries: Vec<RecoveryTimes>,
 }
 
-/// A violation that shows in the data that the locks protect.
+/// A violation that shows in the data that the locks protect, or in the progress of the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DataViolation {
+pub(crate) struct OtherViolation {
     /// The name of the kind in report.json.
     pub(crate) kind: &'static str,
     pub(crate) at: Option<u64>,
@@ -113,20 +122,45 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
         .and(check_progress(log, guarantees))
         .and(leftovers::check_leaked_keys(log, guarantees))
         .excusing(&breaches);
-    let data_violations = find_data_violations(log);
+    let mut other_violations = find_data_violations(log);
+    let mut untested = Vec::new();
+    let stalls = stalls::find_stalls(log, guarantees, scenario);
+    for stall in stalls.iter().flatten() {
+        let text = stall.text.clone();
+        let at = Some(stall.period.start);
+        match stall.kind {
+            StallKind::Blocked => other_violations.push(OtherViolation {
+                kind: "stalled",
+                at,
+                text,
+            }),
+            StallKind::Deadlock => other_violations.push(OtherViolation {
+                kind: "deadlock",
+                at,
+                text,
+            }),
+            StallKind::Idle | StallKind::LockUnavailable => untested.push(text),
+        }
+    }
+    untested.extend(plan_coverage::describe_untested_parts(log, scenario));
+    if stalls.is_none() && untested.is_empty() {
+        untested.push("the run ended before the service's recovery period was over".to_owned());
+    }
     let violations = verdict.violations().iter();
     let mut wrong: Vec<String> = violations.map(|one| one.since(log.began_at)).collect();
-    wrong.extend(data_violations.iter().map(|one| one.text.clone()));
+    wrong.extend(other_violations.iter().map(|one| one.text.clone()));
     wrong.extend(describe_term_regressions(log));
     wrong.extend(log.errors.iter().cloned());
-    let availability = Availability::of(log);
+    let availability = Availability::until(log.ended_at, log);
     Judgement {
         failures: wrong,
         violations: verdict.violations().to_vec(),
-        data_violations,
+        other_violations,
         excused: verdict.excused().to_vec(),
         counts: count_events(log),
-        untested: plan_coverage::describe_untested_parts(log, scenario),
+        untested,
+        service_locks: service_figures::lock_figures(log, guarantees, scenario),
+        stalls: stalls.unwrap_or_default(),
         starved: starvation::find_starved(log, &availability.gaps),
         availability,
         latency: Latency::of(log),
@@ -135,6 +169,13 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
 }
 
 impl Judgement {
+    /// Returns the figures of the service's lock with the longest gap.
+    pub(crate) fn slowest_service_lock(&self) -> Option<&LockFigures> {
+        self.service_locks
+            .iter()
+            .max_by_key(|lock| lock.longest_gap)
+    }
+
     pub(crate) fn verdict(&self) -> RunVerdict {
         match (self.failures.is_empty(), self.untested.is_empty()) {
             (false, _) => RunVerdict::Violated,
@@ -145,15 +186,15 @@ impl Judgement {
 }
 
 /// Returns the failure of the user's check, and the updates that the tool's store has lost.
-fn find_data_violations(log: &RunLog) -> Vec<DataViolation> {
-    let check = log.service.check_failure().map(|text| DataViolation {
+fn find_data_violations(log: &RunLog) -> Vec<OtherViolation> {
+    let check = log.service.check_failure().map(|text| OtherViolation {
         kind: "check",
         at: None,
         text,
     });
     let writes = log.writes.iter();
     let lost = writes.filter(|write| write.outcome == WriteOutcome::LostUpdate);
-    let lost = lost.map(|write| DataViolation {
+    let lost = lost.map(|write| OtherViolation {
         kind: "lost_update",
         at: Some(write.at),
         text: format!(

@@ -21,9 +21,14 @@ pub(super) fn describe_untested_service(log: &RunLog, scenario: &Scenario) -> Ve
             untested.push(format!("{} exited before the first fault", instance.name));
         }
     }
+    // An aimed fault that hit no holder is reported by itself.
+    let has_aimed_faults = scenario
+        .faults
+        .iter()
+        .any(|fault| fault.aim.is_some() && !scenario.excludes_fault(fault.name));
     if service.locks.holds().is_empty() {
         untested.push(why_no_lock(log));
-    } else if !was_holder_hit(log, scenario) {
+    } else if !was_holder_hit(log, scenario) && !has_aimed_faults {
         untested.push(
             "no fault hit an instance while it held a lock; use `--scenario service`, which aims \
              its faults at lock holders"
@@ -66,7 +71,11 @@ fn why_no_lock(log: &RunLog) -> String {
              connection without TLS: {}: {why}",
             log.node_name(*node)
         ),
-        None => "the service never acquired a lock on these nodes".to_owned(),
+        None => {
+            "the service never acquired a lock on these nodes; it must connect to REDLOCK_NODES \
+                 and get work to do, and a slow start needs a longer --start-timeout"
+                .to_owned()
+        }
     }
 }
 

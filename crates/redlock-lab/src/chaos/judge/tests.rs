@@ -5,6 +5,7 @@ use redlock_testing::{ClockStep, Data, Nemesis};
 use super::super::event::{Event, EventKind, MissReason, Sharing};
 use super::super::fenced_store::{FencedStore, Stamping};
 use super::super::plan::{FaultAction, FaultOrigin};
+use super::super::quarantine::Quarantine;
 use super::super::run_log::AppliedFault;
 use super::super::scenario::ClientFault;
 use super::*;
@@ -12,12 +13,12 @@ use crate::unavailable_node_report::UnavailableNode;
 
 const BEGAN: u64 = 1_000_000_000_000;
 
-fn at(ms: u64) -> u64 {
+pub(super) fn at(ms: u64) -> u64 {
     BEGAN + ms * 1_000_000
 }
 
 /// A run of a minute, in which every client was ready.
-fn run(clients: usize) -> RunLog {
+pub(super) fn run(clients: usize) -> RunLog {
     let mut log = RunLog::new(clients, Vec::new());
     (log.began_at, log.healed_at, log.ended_at) = (at(0), at(60_000), at(60_000));
     for client in 0..clients {
@@ -51,7 +52,7 @@ fn pause(client: usize) -> FaultAction {
 }
 
 /// A hold from `from` to `to` with a lease until `deadline`, requested at `asked`.
-fn hold(
+pub(super) fn hold(
     log: &mut RunLog,
     client: usize,
     [asked, from, to, deadline]: [u64; 4],
@@ -103,7 +104,7 @@ fn a_slot_has_one_holder_and_so_many_slots_so_many() {
     );
 }
 
-fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
+pub(super) fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
     log.faults.push(AppliedFault {
         action: act,
         name: "pause",
@@ -119,7 +120,7 @@ fn node(node: usize, nemesis: Nemesis) -> FaultAction {
     FaultAction::Node { node, nemesis }
 }
 
-fn promise() -> Guarantees {
+pub(super) fn promise() -> Guarantees {
     Guarantees {
         nodes: 3,
         quorum: 2,
@@ -127,7 +128,10 @@ fn promise() -> Guarantees {
         max_ttl: Duration::from_secs(3),
         drift: Duration::from_millis(32),
         drift_ppm: 10_000,
-        quarantine: Duration::from_secs(5),
+        quarantine: Quarantine {
+            length: Duration::from_secs(5),
+            ..Quarantine::default()
+        },
         key_prefix: String::new(),
         rollback_within: Duration::from_millis(1250),
         progress_bound: Duration::from_secs(10),
@@ -483,4 +487,24 @@ fn whoever_could_not_have_a_lock_is_told_with_the_reason() {
             why
         }]
     );
+}
+
+/// The bug: two volatile nodes were rightly in quarantine after a kill, and the lock counted as
+/// stuck.
+#[test]
+fn quarantine_of_killed_volatile_nodes_is_not_stuck() {
+    let mut log = run(1);
+    for victim in [0, 1] {
+        hit(
+            &mut log,
+            node(victim, Nemesis::Kill { data: Data::Kept }),
+            0,
+            1_000,
+        );
+    }
+    hold(&mut log, 0, [0, 18_000, 18_010, 21_000], 1);
+    let mut guarantees = promise();
+    assert_eq!(check_progress(&log, &guarantees).violations().len(), 1);
+    guarantees.quarantine.volatile_nodes = [0, 1].into();
+    assert_eq!(check_progress(&log, &guarantees).violations(), []);
 }

@@ -1,7 +1,10 @@
 use super::super::scenario::{BUILT_IN, Overrides};
 use super::*;
 
-const QUARANTINE: Duration = Duration::from_secs(5);
+const QUARANTINE: &Quarantine = &Quarantine {
+    length: Duration::from_secs(5),
+    volatile_nodes: BTreeSet::new(),
+};
 
 #[test]
 fn what_is_left_out_changes_nothing_else() {

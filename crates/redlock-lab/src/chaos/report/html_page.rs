@@ -8,7 +8,7 @@ use redlock_testing::history::Violation;
 
 use super::text::pluralize;
 use super::timeline::LockRows;
-use super::{ReportData, chart, service, timeline};
+use super::{ReportData, chart, service, service_locks, timeline};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::{Counts, RunVerdict};
 use crate::chaos::plan::FaultAction;
@@ -33,12 +33,13 @@ pub(super) fn render(data: ReportData<'_>) -> String {
          {name}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n<header><p \
          class=\"badge {class}\">{verdict}</p><h1>redlock chaos: {name}</h1><p \
          class=\"about\">{about}</p><p \
-         class=\"setup\">{setup}</p></header>\n{wrong}{figures}\n<h2>Timeline</h2>\n{legend}\n{timeline}\n{hits}{output}<h2>Acquire \
-         latency</h2>\n{chart_legend}\n{chart}\n{denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
+         class=\"setup\">{setup}</p></header>\n{wrong}{figures}\n{locks}<h2>Timeline</h2>\n{legend}\n{timeline}\n{hits}{output}<h2>Acquire \
+         latency of the built-in clients</h2>\n{chart_legend}\n{chart}\n{denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
         about = escaped(&run.scenario.about),
         setup = escaped(&describe_setup(data)),
         wrong = failures_section(data),
         figures = render_key_figures(data),
+        locks = service_locks::html_section(data),
         legend = legend(data),
         hits = service::hits_section(data),
         output = service::output_section(data),
@@ -286,7 +287,8 @@ fn faults_section(data: ReportData<'_>) -> String {
         String::new()
     };
     format!(
-        "<h2>Faults</h2>\n<div \
+        "<h2>Faults</h2>\n<p class=\"legend\">The times to the next lock are those of the built-in \
+         clients.</p><div \
          class=\"scroll\"><table><thead><tr><th>start</th><th>fault</th><th>duration</th><th>time \
          to next lock</th><th>time to next lock after \
          healing</th><th></th></tr></thead><tbody>{rows}</tbody></table></div>{more}\n"

@@ -1,12 +1,12 @@
 //! report.json: the verdict in machine-readable form. docs/chaos.md describes its fields. Times are
-//! in seconds since all clients were ready.
+//! in seconds since the clients and the service were ready.
 
 use std::ops::Range;
 
 use redlock_testing::history::{Section, Violation};
 use serde_json::{Map, Value, json};
 
-use super::{ReportData, service};
+use super::{ReportData, service, service_locks};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::RunVerdict;
 use crate::chaos::plan::FaultAction;
@@ -38,7 +38,7 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
         })
     });
     let mut violations = violations_as_json(data, &judgement.violations);
-    violations.extend(judgement.data_violations.iter().map(|violation| {
+    violations.extend(judgement.other_violations.iter().map(|violation| {
         let at = violation
             .at
             .map(|at| round_to_micros(data.seconds_since_start(at)));
@@ -85,6 +85,7 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
             "max": judgement.latency.percentile(100).as_secs_f64(),
         },
         "faults": faults_as_json(data),
+        "service": service_locks::as_json(data),
         "instances": service::instances_as_json(data),
         "check": service::check_as_json(data),
     })
@@ -187,6 +188,6 @@ fn faults_as_json(data: ReportData<'_>) -> Vec<Value> {
 }
 
 /// Rounds seconds to whole microseconds. Further digits would be noise.
-fn round_to_micros(seconds: f64) -> f64 {
+pub(super) fn round_to_micros(seconds: f64) -> f64 {
     (seconds * 1e6).round() / 1e6
 }

@@ -7,6 +7,7 @@ mod html_page;
 mod json;
 mod junit;
 mod service;
+mod service_locks;
 mod text;
 mod time_axis;
 mod timeline;

@@ -3,11 +3,11 @@
 
 use std::fmt::Write as _;
 
-use redlock_console::output::escaped;
+use redlock_console::output::{escaped, short};
 use serde_json::{Value, json};
 
-use super::ReportData;
 use super::text::pluralize;
+use super::{ReportData, service_locks};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::service::log::{CheckOutcome, Hit, OutputLine, Source};
 
@@ -31,6 +31,7 @@ pub(super) fn summary_lines(data: ReportData<'_>) -> Vec<String> {
             pluralize(service.instances.len(), "instance"),
             pluralize(data.log.hits().count(), "fault"),
         ));
+        lines.extend(service_locks::text_lines(data));
     }
     match &service.check {
         Some(check) => lines.push(format!("the check {}", outcome_phrase(&check.outcome))),
@@ -61,12 +62,15 @@ pub(super) fn key_figures(data: ReportData<'_>) -> Vec<(String, &'static str)> {
         Some(CheckOutcome::Failed(_)) => "failed",
     };
     let taken_over = log.hits().filter(Hit::was_taken_over).count();
+    let slowest = data.judgement.slowest_service_lock();
+    let gap = slowest.map_or_else(|| "none".to_owned(), |lock| short(lock.longest_gap));
     vec![
         (check.to_owned(), "your check"),
         (
             log.service.locks.holds().len().to_string(),
             "locks acquired by the service",
         ),
+        (gap, "longest gap of the service"),
         (log.faults.len().to_string(), "faults"),
         (log.hits().count().to_string(), "faults hit a holder"),
         (taken_over.to_string(), "takeovers by another instance"),

@@ -43,6 +43,12 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         data.seconds_since_start(log.ended_at),
         run.seed,
     );
+    for line in service::summary_lines(data) {
+        let _ = writeln!(text, "  {line}");
+    }
+    if !log.service.instances.is_empty() {
+        text.push_str("the built-in clients, which test the lock and not your service:\n");
+    }
     let _ = writeln!(
         text,
         "  {sections} locks, {renewals} renewals, {losses} lost leases, {misses} acquire \
@@ -92,9 +98,6 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     if !starvation.is_empty() {
         text.push_str("  clients that could not acquire a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
-    }
-    for line in service::summary_lines(data) {
-        let _ = writeln!(text, "  {line}");
     }
     match judgement.verdict() {
         RunVerdict::Clean => {

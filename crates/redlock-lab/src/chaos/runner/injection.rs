@@ -8,7 +8,7 @@ use redlock_testing::{ClientContainer, Clients, Link, Nemesis};
 
 use super::super::aim::AimStep;
 use super::super::plan::{FaultAction, PlannedFault};
-use super::super::scenario::{ClientFault, fault_phase_end};
+use super::super::scenario::ClientFault;
 use super::super::service::{Instance, run_docker};
 use super::super::target_nodes::{self, Targets};
 use super::{Runner, TaskResult};
@@ -30,11 +30,7 @@ impl Runner<'_> {
 
     /// Starts an aimed fault if its moment has come, or sets the alarm for that moment.
     pub(super) fn apply_aimed_fault(&mut self, elapsed: Duration) {
-        self.alarm = None;
-        let end = fault_phase_end(self.run.scenario.duration);
-        if elapsed >= end {
-            return;
-        }
+        self.alarm = self.aimer.heals_at();
         let first_instance = self.log.clients.len();
         let action = |instance: usize, fault| FaultAction::Client {
             client: first_instance + instance,
@@ -52,7 +48,7 @@ impl Runner<'_> {
                 let planned = PlannedFault {
                     at: elapsed,
                     // The aimer usually heals the fault earlier.
-                    until: Some(end),
+                    until: Some(self.aimer.deadline(&fault)),
                     action: action(instance, fault.fault),
                     name: fault.name,
                     origin: fault.origin,
@@ -114,6 +110,17 @@ impl Runner<'_> {
                 result,
             };
             let action = self.log.faults[fault_index].action.clone();
+            if let FaultAction::Client {
+                client,
+                fault: ClientFault::Kill,
+            } = action
+                && let Some(instance) = self.log.instance_of(client)
+            {
+                self.log
+                    .service
+                    .locks
+                    .handle_restart(instance, clock::now());
+            }
             let Some((client, fault)) = self.signal_to_own_client(&action) else {
                 let task = self.carry_out(action, Phase::Heal);
                 self.tasks.spawn(async move { healed(task.await) });
@@ -163,7 +170,10 @@ impl Runner<'_> {
         let targets = Arc::clone(&self.run.targets);
         let service = Arc::clone(&self.service);
         let first_instance = self.log.clients.len();
-        let victim = action.node().map(|node| self.log.node_name(node));
+        let victim = action.node().map(|node| {
+            let container = targets.temporary_container(node);
+            container.unwrap_or_else(|| self.log.node_name(node))
+        });
         async move {
             match action {
                 FaultAction::Node { node, nemesis } => {

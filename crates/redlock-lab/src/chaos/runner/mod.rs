@@ -2,6 +2,7 @@
 //! events, and scans the nodes for leaked keys.
 
 mod injection;
+mod phases;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -36,8 +37,6 @@ use super::{Run, leftover_keys};
 const TICK: Duration = Duration::from_millis(20);
 /// How often the nodes are scanned for lock keys while the clients work.
 const KEY_SCAN_INTERVAL: Duration = Duration::from_millis(250);
-/// How long clients may take to connect at startup.
-const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long clients may take to release their locks and exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -55,8 +54,10 @@ pub(crate) struct Setup {
     pub(crate) earlier_values: BTreeSet<String>,
     /// The file to which the clients' events are written.
     pub(crate) history: Option<PathBuf>,
-    /// The user's service, which runs from the start of the fault phase to the end of the run.
+    /// The user's service, which starts before the fault phase and runs to the end of the run.
     pub(crate) service: ServiceSetup,
+    /// How long the faults wait for the service's first lock.
+    pub(crate) start_timeout: Duration,
     pub(crate) output: OutputWriter,
 }
 
@@ -90,6 +91,8 @@ pub(crate) struct Runner<'a> {
     alarm: Option<u64>,
     /// When the last key scan finished, or `None` while a scan is running.
     scanned_at: Option<u64>,
+    /// When the service's recovery was last examined.
+    examined_at: u64,
     /// The killed clients that await a restart.
     killed: Vec<usize>,
 }
@@ -143,7 +146,7 @@ impl<'a> Runner<'a> {
         let mut log = RunLog::new(setup.arguments.len(), scenario.nodes.clone());
         log.service = service.new_log(run.guarantees.quorum);
         log.store = FencedStore::new(scenario.stamping);
-        let plan = plan::plan_faults(scenario, run.guarantees.quarantine, run.seed);
+        let plan = plan::plan_faults(scenario, &run.guarantees.quarantine, run.seed);
         Self {
             log,
             service: Arc::new(service),
@@ -159,6 +162,7 @@ impl<'a> Runner<'a> {
             aimer: Aimer::new(scenario, run.seed),
             alarm: None,
             scanned_at: Some(0),
+            examined_at: 0,
             killed: Vec::new(),
         }
     }
@@ -176,11 +180,6 @@ impl<'a> Runner<'a> {
                 std::fs::File::create(path).map_err(failed)?,
             ));
         }
-        let Run {
-            scenario,
-            guarantees: promise,
-            ..
-        } = self.run;
         self.service.start_monitors()?;
         self.log.started_at = clock::now();
         self.processes = Some(ClientProcesses::start(
@@ -199,24 +198,8 @@ impl<'a> Runner<'a> {
             self.progress.update_status_if_due(&self.log);
             self.enforce_time_limit();
             if self.log.began_at == 0 {
-                // Allow for a quarantine: nodes that were not declared new (as by `redlock init`)
-                // cannot vote until it has passed.
-                let limit = READY_TIMEOUT + promise.quarantine;
-                let Some(unready) = self.log.why_not_ready() else {
-                    self.log.began_at = clock::now();
-                    if let Err(failure) = self.service.start_instances().await {
-                        self.log.abort_reasons.push(failure.to_string());
-                        return Err(failure);
-                    }
-                    continue;
-                };
-                let is_late = clock::since(self.log.started_at) > limit;
-                if is_late {
-                    let reason =
-                        format!("fault injection never started: {unready} within {limit:?}");
-                    self.log.abort_reasons.push(reason);
-                }
-                if is_late || !self.log.errors.is_empty() {
+                self.advance_startup().await?;
+                if !self.log.abort_reasons.is_empty() || !self.log.errors.is_empty() {
                     return Ok(RunEnd::Completed);
                 }
                 continue;
@@ -226,9 +209,7 @@ impl<'a> Runner<'a> {
             self.apply_aimed_fault(elapsed);
             self.heal_due_faults(elapsed);
             self.scan_keys_if_due();
-            let is_done =
-                elapsed >= scenario.duration && self.log.increments >= self.setup.goal.sections;
-            if is_done || !self.log.errors.is_empty() {
+            if self.is_complete(elapsed) || !self.log.errors.is_empty() {
                 return Ok(RunEnd::Completed);
             }
         }
@@ -419,7 +400,12 @@ impl<'a> Runner<'a> {
                 let sender = command.client;
                 let owner = sender.and_then(|from| self.service.instance_at(node, from, &self.log));
                 let locks = &mut self.log.service.locks;
+                let known_holds = locks.holds().len();
                 locks.handle_command(node, owner, &command, at);
+                // A successor's hold can be over before the next tick.
+                if locks.holds().len() > known_holds {
+                    self.end_aimed_fault();
+                }
             }
             ServiceEvent::MonitorRefused { node, why } => {
                 self.log.service.unmonitored.insert(node, why);

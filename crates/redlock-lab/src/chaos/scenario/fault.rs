@@ -40,6 +40,8 @@ pub(crate) enum Until {
     Elapsed,
     /// When another instance has taken the lock, and then its duration has elapsed.
     Taken,
+    /// At a point within that instance's hold, and then its duration has elapsed.
+    MidHold,
     /// When that instance has also released the lock, and then its duration has elapsed.
     Released,
 }
@@ -404,7 +406,11 @@ fn read_fault(
 /// Reads the fields of an aimed fault. Returns `None` if the fault is not aimed.
 fn read_aim(fields: &mut TableReader<'_, '_>) -> Option<Aim> {
     fields.read_optional("when", values::keyword_parser(&[("holding", ())]))?;
-    let until = values::keyword_parser(&[("taken", Until::Taken), ("released", Until::Released)]);
+    let until = values::keyword_parser(&[
+        ("taken", Until::Taken),
+        ("mid-hold", Until::MidHold),
+        ("released", Until::Released),
+    ]);
     Some(Aim {
         lock: fields.read_or_default("lock", String::new(), values::parse_string),
         until: fields.read_or_default("until", Until::Elapsed, until),

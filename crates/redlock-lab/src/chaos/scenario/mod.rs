@@ -71,6 +71,11 @@ pub(crate) struct Scenario {
     pub(crate) clients: usize,
     /// The number of instances of the user's service; 0 for a run without a service.
     pub(crate) instances: usize,
+    /// The length of the fault-free period after the faults, in which the service must work again.
+    /// `None` if the service's progress is not judged.
+    pub(crate) recovery: Option<Duration>,
+    /// Whether the service may run out of work, as declared with `--finite-work`.
+    pub(crate) has_finite_work: bool,
     pub(crate) stamping: Stamping,
     pub(crate) work: Workload,
     /// The scenario's lock settings. The user's own settings override them.
@@ -356,6 +361,9 @@ fn read_scenario(
         InstanceCount::OfScenario => own_instances,
         InstanceCount::Exactly(count) => count,
     };
+    let recovery = fields.read_optional("recovery", |value| {
+        values::parse_duration_value(value).and_then(check_duration)
+    });
     let stamping = values::keyword_parser(STAMPINGS);
     let stamping = fields.read_or_default("stamp", Stamping::default(), stamping);
     // Validate fault times against the file's duration or `--duration`, whichever is longer.
@@ -402,6 +410,8 @@ fn read_scenario(
         duration: given.duration.unwrap_or(duration?.0),
         clients,
         instances,
+        recovery: recovery.map(|(period, _)| period).filter(|_| instances > 0),
+        has_finite_work: false,
         stamping,
         work,
         settings,

@@ -4,12 +4,14 @@
 //! `MONITOR` shows commands but no replies, so the commands are replayed on a model of each node's
 //! keys. An instance holds a lock while a quorum of nodes has its key. The model can miss a hold of
 //! about a millisecond, or misjudge an attempt at the moment of an expiry. Holds therefore aim
-//! faults and explain a run, and are never evidence of a violation.
+//! faults and show progress over seconds, but are never evidence of two holders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use redlock_console::clock::nanos;
+use redlock_console::output::percentile;
 use redlock_testing::MonitoredCommand;
 
 /// The commands that set, renew or delete the key of a lock.
@@ -19,9 +21,14 @@ pub(super) const LOCK_COMMANDS: [&str; 7] =
 /// The prefix of the library's own keys. Only the slots of semaphores are locks among them.
 const INTERNAL_PREFIX: &str = "redlock-quorum:";
 const SLOT_PREFIX: &str = "slot:";
+/// The prefix of the key in which the waiters of a lock register with each poll.
+const QUEUE_PREFIX: &str = "redlock-quorum:queue:";
 
 /// How long after its execution a command may be reported, on a busy machine.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// How many holds of a lock predict the next one. A single hold may have been slowed by a fault.
+const LENGTHS_KEPT: usize = 9;
 
 /// The instance that sent a command, or `None` for any other client.
 type Owner = Option<usize>;
@@ -36,6 +43,15 @@ pub(crate) struct ObservedHold {
     /// When the lock was released. Otherwise when it expires, which may be in the future.
     pub(crate) until: u64,
     pub(crate) is_released: bool,
+    /// When a new process replaced the killed holder, whose keys had not expired yet.
+    pub(crate) orphaned_at: Option<u64>,
+}
+
+/// A moment at which an instance asked for a lock that was not free.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ObservedWait {
+    pub(crate) instance: usize,
+    pub(crate) at: u64,
 }
 
 /// All holds of the service so far, and the model from which they are derived.
@@ -44,10 +60,12 @@ pub(crate) struct ObservedLocks {
     quorum: usize,
     /// The holds, sorted by their beginning.
     holds: Vec<ObservedHold>,
+    /// The waits for each lock, sorted by time.
+    waits: BTreeMap<String, Vec<ObservedWait>>,
     /// The locks that have a key on some node.
     current: BTreeMap<String, LockState>,
-    /// For each lock that an instance has released, the length of that last hold.
-    last_lengths: BTreeMap<String, Duration>,
+    /// For each lock that an instance has released, the lengths of its latest holds.
+    last_lengths: BTreeMap<String, VecDeque<Duration>>,
     /// The length of the hold that was released last, of any lock.
     last_length: Option<Duration>,
     latest_report: u64,
@@ -61,8 +79,10 @@ struct LockState {
     holds: BTreeMap<usize, usize>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Key {
+    /// The owner's token, if a command has shown it.
+    value: Option<String>,
     /// The last millisecond of the key on the node's clock, since 1970.
     expires_on_node: u128,
     /// The expiry on this machine's clock.
@@ -72,14 +92,17 @@ struct Key {
 
 /// The effect of a command on the key of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
-    /// Sets the key with this TTL, unless the key exists.
-    Attempt(Duration),
-    /// Sets the TTL. Scripts do that only for the key's owner, which corrects a wrong model.
-    Renew(Duration),
+enum Change<'a> {
+    /// Sets the key with this TTL and value, unless the key exists.
+    Attempt(Duration, &'a str),
+    /// Sets the TTL, and perhaps the value. Scripts do that only for the key's owner, which corrects
+    /// a wrong model.
+    Renew(Duration, Option<&'a str>),
     AddReader(Duration),
     RemoveReader,
     Delete,
+    /// Deletes the key if it has this value.
+    DeleteIf(&'a str),
 }
 
 impl ObservedLocks {
@@ -94,6 +117,26 @@ impl ObservedLocks {
         &self.holds
     }
 
+    /// Returns the waits for a lock within a period.
+    pub(crate) fn waits(&self, lock: &str, period: Range<u64>) -> &[ObservedWait] {
+        let all = self.waits.get(lock).map_or(&[][..], Vec::as_slice);
+        let later = &all[all.partition_point(|wait| wait.at < period.start)..];
+        &later[..later.partition_point(|wait| wait.at < period.end)]
+    }
+
+    /// Records that a killed instance restarts. The new process does not own the old one's keys.
+    pub(crate) fn handle_restart(&mut self, instance: usize, now: u64) {
+        for state in self.current.values_mut() {
+            if let Some(index) = state.holds.remove(&instance) {
+                self.holds[index].orphaned_at = Some(now);
+            }
+            for ((node, owner), key) in std::mem::take(&mut state.keys) {
+                let owner = owner.filter(|owner| *owner != instance);
+                state.keys.insert((node, owner), key);
+            }
+        }
+    }
+
     /// Returns the holds that have not ended by `now`.
     pub(crate) fn open_holds(&self, now: u64) -> impl Iterator<Item = &ObservedHold> {
         let latest = self.current.values().flat_map(|lock| lock.holds.values());
@@ -101,11 +144,12 @@ impl ObservedLocks {
         latest.filter(move |hold| hold.until > now)
     }
 
-    /// Returns how long a hold of this lock is expected to last: as long as the previous one. A
-    /// lock that has never been released is compared with any other lock.
+    /// Returns how long a hold of this lock is expected to last: the median of its latest holds.
+    /// A lock that has never been released is compared with any other lock.
     pub(crate) fn expected_length(&self, lock: &str) -> Option<Duration> {
         let own = self.last_lengths.get(lock);
-        own.copied().or(self.last_length)
+        let median = own.and_then(|lengths| percentile(lengths.iter().copied(), 50));
+        median.or(self.last_length)
     }
 
     /// Returns the locks that an instance has released, or holds at `now`. A lock may occur twice.
@@ -132,6 +176,11 @@ impl ObservedLocks {
         now: u64,
     ) {
         let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
+        if let ["ZADD", key, ..] = words[..]
+            && let Some(lock) = key.strip_prefix(QUEUE_PREFIX)
+        {
+            self.handle_wait(lock, owner, now);
+        }
         if let Some((change, keys)) = parse_change(&words, command.is_scripted, command.at) {
             for lock in keys.iter().filter_map(|key| lock_name(key)) {
                 self.handle_change(lock, node, owner, change, command.at, now);
@@ -139,12 +188,20 @@ impl ObservedLocks {
         }
     }
 
+    fn handle_wait(&mut self, lock: &str, owner: Owner, now: u64) {
+        let Some(instance) = owner else { return };
+        self.latest_report = now.max(self.latest_report);
+        let at = self.latest_report;
+        let waits = self.waits.entry(lock.to_owned()).or_default();
+        waits.push(ObservedWait { instance, at });
+    }
+
     fn handle_change(
         &mut self,
         lock: &str,
         node: usize,
         owner: Owner,
-        change: Change,
+        change: Change<'_>,
         node_time: Duration,
         now: u64,
     ) {
@@ -152,6 +209,12 @@ impl ObservedLocks {
         let now = now.max(self.latest_report);
         self.latest_report = now;
         let mut state = self.current.remove(lock).unwrap_or_default();
+        state
+            .keys
+            .retain(|(on, _), key| *on != node || node_time.as_millis() <= key.expires_on_node);
+        if matches!(change, Change::Attempt(..)) && state.key_on(node).is_some() {
+            self.handle_wait(lock, owner, now);
+        }
         state.apply(node, owner, change, node_time, now);
         let mut instances: Vec<usize> = state.holds.keys().copied().chain(owner).collect();
         instances.sort_unstable();
@@ -164,11 +227,16 @@ impl ObservedLocks {
                 Some(hold) if expiry > now => hold.until = expiry,
                 Some(hold) => {
                     hold.until = now;
-                    hold.is_released = matches!(change, Change::Delete | Change::RemoveReader);
+                    hold.is_released = matches!(
+                        change,
+                        Change::Delete | Change::DeleteIf(_) | Change::RemoveReader
+                    );
                     if hold.is_released {
                         let length = Duration::from_nanos(now - hold.from);
                         self.last_length = Some(length);
-                        self.last_lengths.insert(lock.to_owned(), length);
+                        let lengths = self.last_lengths.entry(lock.to_owned()).or_default();
+                        lengths.push_front(length);
+                        lengths.truncate(LENGTHS_KEPT);
                     }
                 }
                 None if expiry > now => {
@@ -179,6 +247,7 @@ impl ObservedLocks {
                         from: now,
                         until: expiry,
                         is_released: false,
+                        orphaned_at: None,
                     });
                 }
                 None => {}
@@ -191,28 +260,50 @@ impl ObservedLocks {
 }
 
 impl LockState {
-    fn apply(&mut self, node: usize, owner: Owner, change: Change, node_time: Duration, now: u64) {
-        let node_millis = node_time.as_millis();
-        self.keys
-            .retain(|(on, _), key| *on != node || node_millis <= key.expires_on_node);
-        let existing = self.keys.iter().find(|((on, _), _)| *on == node);
-        let existing = existing.map(|(_, key)| *key);
-        let key = |ttl: Duration, is_shared| Key {
-            expires_on_node: node_millis + ttl.as_millis(),
+    fn key_on(&self, node: usize) -> Option<&Key> {
+        let mut keys = self.keys.iter();
+        keys.find_map(|((on, _), key)| (*on == node).then_some(key))
+    }
+
+    fn apply(
+        &mut self,
+        node: usize,
+        owner: Owner,
+        change: Change<'_>,
+        node_time: Duration,
+        now: u64,
+    ) {
+        let existing = self.key_on(node);
+        let own = self.keys.get(&(node, owner));
+        let key = |ttl: Duration, value: Option<&str>| Key {
+            value: value.map(str::to_owned),
+            expires_on_node: node_time.as_millis() + ttl.as_millis(),
             expires_at: now.saturating_add(nanos(ttl)),
-            is_shared,
+            is_shared: matches!(change, Change::AddReader(_)),
         };
         match change {
-            Change::Attempt(_) if existing.is_some() => {}
-            // The TTL of a read lock's key is that of its last reader.
-            Change::Renew(_) if existing.is_some_and(|key| key.is_shared) => {}
-            Change::Attempt(ttl) | Change::Renew(ttl) => {
-                self.keys.retain(|(on, _), _| *on != node);
-                self.keys.insert((node, owner), key(ttl, false));
+            Change::Attempt(..) if existing.is_some() => {}
+            Change::Attempt(ttl, value) => {
+                drop(self.keys.insert((node, owner), key(ttl, Some(value))))
             }
-            Change::AddReader(ttl) => drop(self.keys.insert((node, owner), key(ttl, true))),
+            // The TTL of a read lock's key is that of its last reader.
+            Change::Renew(..) | Change::DeleteIf(_)
+                if existing.is_some_and(|key| key.is_shared) => {}
+            Change::Renew(ttl, value) => {
+                let renewed = key(ttl, value.or_else(|| own?.value.as_deref()));
+                self.keys.retain(|(on, _), _| *on != node);
+                self.keys.insert((node, owner), renewed);
+            }
+            Change::AddReader(ttl) => drop(self.keys.insert((node, owner), key(ttl, None))),
             Change::RemoveReader => drop(self.keys.remove(&(node, owner))),
             Change::Delete => self.keys.retain(|(on, _), _| *on != node),
+            Change::DeleteIf(value) => {
+                // The value of a key from before the run is unknown, so its owner decides.
+                let known = existing.and_then(|key| key.value.as_deref());
+                if known.map_or(own.is_some(), |known| known == value) {
+                    self.keys.retain(|(on, _), _| *on != node);
+                }
+            }
         }
     }
 
@@ -234,12 +325,16 @@ fn parse_change<'a>(
     words: &'a [&'a str],
     is_scripted: bool,
     node_time: Duration,
-) -> Option<(Change, &'a [&'a str])> {
+) -> Option<(Change<'a>, &'a [&'a str])> {
     let millis = |text: &str| text.parse().ok().map(Duration::from_millis);
     let change = match words {
         ["DEL", keys @ ..] => return Some((Change::Delete, keys)),
-        ["DELEX" | "DELIFEQ", ..] => Change::Delete,
-        ["SET", _, _, options @ ..] => {
+        ["DELEX", _] => Change::Delete,
+        ["DELEX", _, condition, value] if condition.eq_ignore_ascii_case("IFEQ") => {
+            Change::DeleteIf(value)
+        }
+        ["DELIFEQ", _, value] => Change::DeleteIf(value),
+        ["SET", _, value, options @ ..] => {
             let position = |name| {
                 let mut options = options.iter();
                 options.position(|option| option.eq_ignore_ascii_case(name))
@@ -249,12 +344,12 @@ fn parse_change<'a>(
                 None => millis(options.get(position("EX")? + 1)?)?.saturating_mul(1000),
             };
             match position("NX") {
-                Some(_) => Change::Attempt(ttl),
-                None if is_scripted => Change::Renew(ttl),
+                Some(_) => Change::Attempt(ttl, value),
+                None if is_scripted => Change::Renew(ttl, Some(value)),
                 None => return None,
             }
         }
-        ["PEXPIRE", _, ttl, ..] if is_scripted => Change::Renew(millis(ttl)?),
+        ["PEXPIRE", _, ttl, ..] if is_scripted => Change::Renew(millis(ttl)?, None),
         // The score of a reader is its expiry.
         ["ZADD", _, .., score, _] if is_scripted => {
             Change::AddReader(millis(score)?.checked_sub(node_time)?)
@@ -271,6 +366,22 @@ fn lock_name(key: &str) -> Option<&str> {
         Some(internal) => internal.starts_with(SLOT_PREFIX).then_some(internal),
         None => Some(key),
     }
+}
+
+/// Returns the group of a lock: its name with `*` for each word that contains a digit. Locks that
+/// differ only in an id, such as `account:7` and `account:8`, are used by the same code.
+pub(crate) fn group_of(lock: &str) -> String {
+    let is_separator = |c: char| !c.is_alphanumeric();
+    let mut group = String::new();
+    for part in lock.split_inclusive(is_separator) {
+        let word = part.trim_end_matches(is_separator);
+        if word.contains(|c: char| c.is_ascii_digit()) {
+            group.extend(["*", &part[word.len()..]]);
+        } else {
+            group.push_str(part);
+        }
+    }
+    group
 }
 
 #[cfg(test)]

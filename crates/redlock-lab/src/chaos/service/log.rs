@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redlock_console::clock::nanos;
 
-use super::locks::{ObservedHold, ObservedLocks};
+use super::locks::{ObservedHold, ObservedLocks, group_of};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, RunLog};
 
@@ -35,6 +35,8 @@ pub(crate) struct OutputLine {
 #[derive(Debug, Default)]
 pub(crate) struct ServiceLog {
     pub(crate) instances: Vec<InstanceLog>,
+    /// When the instances were started.
+    pub(crate) started_at: Option<u64>,
     pub(crate) locks: ObservedLocks,
     /// The nodes on which locks cannot be observed, with the reasons.
     pub(crate) unmonitored: BTreeMap<usize, String>,
@@ -88,14 +90,24 @@ impl Source {
 }
 
 impl OutputLine {
-    /// Formats the line with its time, in seconds since `began_at`.
+    /// Formats the line with its time, in seconds since `began_at`, which is 0 while the service
+    /// starts.
     pub(crate) fn with_time(&self, began_at: u64) -> String {
+        if began_at == 0 || self.at < began_at {
+            return format!("{:8.3}  {}", 0.0, self.text);
+        }
         let seconds = Duration::from_nanos(self.at.saturating_sub(began_at)).as_secs_f64();
         format!("{seconds:8.3}  {}", self.text)
     }
 }
 
 impl ServiceLog {
+    /// Whether the first lock of the service is still to be expected.
+    pub(crate) fn is_starting(&self) -> bool {
+        let is_running = self.instances.iter().any(|one| one.exited_at.is_none());
+        is_running && self.unmonitored.is_empty() && self.locks.holds().is_empty()
+    }
+
     pub(crate) fn handle_output(&mut self, source: Source, line: OutputLine) {
         let lines = self.output.entry(source).or_default();
         if lines.len() == LINES_KEPT {
@@ -161,11 +173,23 @@ impl RunLog {
     }
 
     /// Returns the hold that a fault has hit. Of several, it is the one that the fault was aimed at.
+    /// An aimed fault has missed if its victim held only locks of other groups, such as a leader's.
     pub(crate) fn hit_by<'a>(&'a self, fault: &'a AppliedFault) -> Option<Hit<'a>> {
+        let target = fault.aimed_at.as_ref();
+        self.all_hits_by(fault)
+            .into_iter()
+            .filter(|hit| target.is_none_or(|lock| group_of(lock) == group_of(&hit.hold.lock)))
+            .max_by_key(|hit| Some(&hit.hold.lock) == target)
+    }
+
+    /// Returns a hit for each lock that the victim of a fault held.
+    pub(crate) fn all_hits_by<'a>(&'a self, fault: &'a AppliedFault) -> Vec<Hit<'a>> {
         let FaultAction::Client { client, .. } = fault.action else {
-            return None;
+            return Vec::new();
         };
-        let instance = self.instance_of(client)?;
+        let Some(instance) = self.instance_of(client) else {
+            return Vec::new();
+        };
         let settled_at = fault.applied_at + nanos(SETTLE_TIME);
         let settled_at = settled_at.min(fault.healed_at.unwrap_or(u64::MAX));
         let holds = self.service.locks.holds();
@@ -176,24 +200,34 @@ impl RunLog {
             } else {
                 fault.at
             };
-            hold.instance == instance && hold.until > end
+            hold.instance == instance
+                && hold.until > end
+                && hold.orphaned_at.is_none_or(|at| fault.at < at)
         };
-        let hold = holds[..holds.partition_point(|one| one.from <= settled_at)]
-            .iter()
-            .filter(|hold| was_held(hold))
-            .max_by_key(|hold| Some(&hold.lock) == fault.aimed_at.as_ref())?;
-        let later = &holds[holds.partition_point(|one| one.from < hold.until)..];
-        let next = later.iter().find(|next| next.lock == hold.lock);
-        let successor = next.filter(|next| next.instance != instance && !hold.is_released);
-        Some(Hit {
-            fault,
-            hold,
-            successor,
-        })
+        let earlier = &holds[..holds.partition_point(|one| one.from <= settled_at)];
+        let mut hits = Vec::new();
+        for hold in earlier.iter().filter(|hold| was_held(hold)) {
+            let later = &holds[holds.partition_point(|one| one.from < hold.until)..];
+            let next = later.iter().find(|next| next.lock == hold.lock);
+            let successor = next.filter(|next| next.instance != instance && !hold.is_released);
+            hits.push(Hit {
+                fault,
+                hold,
+                successor,
+            });
+        }
+        hits
     }
 }
 
 impl Hit<'_> {
+    /// Whether the fault has cost the victim its lock.
+    pub(crate) fn has_expired(&self) -> bool {
+        let healed_at = self.fault.healed_at.unwrap_or(u64::MAX);
+        let was_killed = self.hold.orphaned_at.is_some_and(|at| at <= healed_at);
+        !self.hold.is_released && (was_killed || self.hold.until <= healed_at)
+    }
+
     /// Whether another instance had taken the lock before the fault was healed.
     pub(crate) fn was_taken_over(&self) -> bool {
         let healed_at = self.fault.healed_at.unwrap_or(u64::MAX);

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redlock_console::{Failure, mask_passwords};
+use redlock_console::{Failure, mask_passwords_in_script};
 use redlock_testing::MonitoredCommand;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
@@ -105,7 +105,7 @@ impl Service {
             exited_at: None,
         });
         let check = self.check.as_deref().map(|command| Check {
-            command: mask_passwords(command),
+            command: mask_passwords_in_script(command),
             outcome: CheckOutcome::NotRun,
         });
         ServiceLog {
@@ -184,7 +184,7 @@ impl Service {
             .environment
             .with("REDLOCK_VICTIM", victim.unwrap_or_default());
         let result = self.run_shell(command, &environment, Source::Faults).await;
-        result.map_err(|how| format!("{:?} {how}", mask_passwords(command)))
+        result.map_err(|how| format!("{:?} {how}", mask_passwords_in_script(command)))
     }
 
     /// Stops the instances, and kills all other processes. Returns a message for each instance that

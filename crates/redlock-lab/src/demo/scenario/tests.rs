@@ -2,9 +2,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::chaos::plan::{self, PlannedFault};
+use crate::chaos::quarantine::Quarantine;
 
 fn plan(nodes: usize, seed: u64) -> Vec<PlannedFault> {
-    plan::plan_faults(&draw_scenario(nodes, 8, seed), Duration::ZERO, seed)
+    plan::plan_faults(&draw_scenario(nodes, 8, seed), &Quarantine::default(), seed)
 }
 
 #[test]

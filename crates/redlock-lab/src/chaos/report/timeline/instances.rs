@@ -59,7 +59,7 @@ impl<'a> LockRows<'a> {
         }
         html + "<i class=\"paused\"></i>paused <i class=\"cut\"></i>partitioned <i \
              class=\"down\"></i>killed <i class=\"successor\"></i>lock expired and was taken \
-             over</p>"
+             over <i class=\"violation\"></i>stalled</p>"
     }
 
     fn count(&self) -> usize {
@@ -94,6 +94,16 @@ impl Timeline<'_> {
             self.y += rows.total_height(1);
         }
         self.draw_hits(top, rows);
+        self.draw_stalls(top);
+    }
+
+    /// Frames each stall across the lanes of all instances.
+    fn draw_stalls(&mut self, top: f64) {
+        for stall in &self.data.judgement.stalls {
+            let (x, width) = self.x_and_width(stall.period.start, stall.period.end);
+            let frame = rect_attributes("stall", x, top, width, self.y - top - SPACE_BELOW);
+            self.picture.add("rect", frame, &tooltip(&stall.text));
+        }
     }
 
     fn draw_instance_lane(&mut self, instance: usize, rows: &LockRows<'_>) {

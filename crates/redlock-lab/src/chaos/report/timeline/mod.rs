@@ -112,11 +112,16 @@ impl Timeline<'_> {
     /// Draws the strip that marks the periods in which a wanted lock could not be acquired.
     fn draw_availability_gaps(&mut self) {
         let data = self.data;
-        self.draw_lane_label("unavailable", GAP_STRIP_HEIGHT);
+        // Beside a service, the label must not suggest that the strip describes the service.
+        let label = match data.log.service.instances.len() {
+            0 => "unavailable",
+            _ => "client gaps",
+        };
+        self.draw_lane_label(label, GAP_STRIP_HEIGHT);
         self.draw_rect("lane", LEFT, RIGHT - LEFT, GAP_STRIP_HEIGHT, "");
         for gap in &data.judgement.availability.gaps {
             let title = format!(
-                "no live client held {} for {:.2} s, starting at {:.1} s, although clients were \
+                "no built-in client held {} for {:.2} s, starting at {:.1} s, although clients were \
                  waiting for it",
                 resource_name(gap.resource),
                 gap.length().as_secs_f64(),

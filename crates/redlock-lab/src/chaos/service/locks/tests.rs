@@ -75,3 +75,25 @@ fn readers_and_slots_are_holders_and_other_keys_of_the_library_are_not() {
     ]);
     assert_eq!(found, ["0 a 10..110", "1 a 20..30!", "2 slot:1:b 40..140"]);
 }
+
+/// The bug: the rollback of a failed attempt ended the hold of another instance or task.
+#[test]
+fn conditional_delete_releases_only_its_own_value() {
+    for delete in ["DELIFEQ a", "DELEX a IFEQ"] {
+        let found = holds(&[
+            (ALL, Some(0), 10, TAKE),
+            (ALL, Some(1), 20, &format!("{delete} other")),
+            (ALL, Some(0), 30, "PEXPIRE a 100"),
+            (ALL, Some(0), 40, &format!("{delete} other")),
+            (ALL, Some(0), 50, &format!("{delete} token")),
+        ]);
+        assert_eq!(found, ["0 a 10..50!"]);
+    }
+}
+
+#[test]
+fn locks_that_differ_in_an_id_form_a_group() {
+    assert_eq!(group_of("lock:account:17"), "lock:account:*");
+    assert_eq!(group_of("order/9f3a·pay"), "order/*·pay");
+    assert_eq!(group_of("leader"), "leader");
+}

@@ -1,0 +1,82 @@
+//! The figures of the user's service, for each group of its locks.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::time::Duration;
+
+use super::super::run_log::RunLog;
+use super::super::scenario::Scenario;
+use super::super::service::locks::group_of;
+use super::super::service::log::Hit;
+use super::Guarantees;
+use super::lock_usage::{LockUsage, length_of};
+
+#[derive(Debug)]
+pub(crate) struct LockFigures {
+    /// The name of the lock, or of its group.
+    pub(crate) lock: String,
+    pub(crate) acquisitions: usize,
+    /// The number of holds that a fault has hit.
+    pub(crate) hits: usize,
+    /// The number of hits in which another instance acquired the lock during the fault.
+    pub(crate) takeovers: usize,
+    /// For a lock in steady use, the longest time without an acquisition. For any other lock, the
+    /// longest time from a fault that made it expire to its next acquisition.
+    pub(crate) longest_gap: Duration,
+    /// The time from the healing of the last fault until the lock was held, if it was held again.
+    pub(crate) recovery: Option<Duration>,
+}
+
+/// Returns the figures of each group of locks, the most used first.
+pub(super) fn lock_figures(
+    log: &RunLog,
+    guarantees: &Guarantees,
+    scenario: &Scenario,
+) -> Vec<LockFigures> {
+    let all_hits: Vec<Hit<'_>> = log
+        .hits()
+        .flat_map(|hit| log.all_hits_by(hit.fault))
+        .collect();
+    let healed_at = log.last_healing();
+    let mut figures = Vec::new();
+    for (group, usage) in LockUsage::of(log, guarantees, log.ended_at).groups {
+        let hits = all_hits
+            .iter()
+            .filter(|hit| group_of(&hit.hold.lock) == group);
+        let has_work = !scenario.has_finite_work && usage.has_running_user(log);
+        let end = has_work.then_some(log.ended_at);
+        let gap_from = |start: u64| {
+            let next = usage
+                .holds
+                .get(usage.holds.partition_point(|hold| hold.from <= start));
+            Some(start..next.map(|hold| hold.from).or(end)?.min(log.ended_at))
+        };
+        let is_steady = usage.is_steady();
+        let gaps: Vec<Range<u64>> = if is_steady {
+            usage
+                .holds
+                .iter()
+                .filter_map(|hold| gap_from(hold.from))
+                .collect()
+        } else {
+            let expired = hits.clone().filter(|hit| hit.has_expired());
+            expired
+                .filter_map(|hit| gap_from(hit.fault.at.max(hit.hold.from)))
+                .collect()
+        };
+        // A leader that keeps its lock is working, but a lock in steady use must change hands.
+        let mut holds = usage.holds.iter();
+        let resumed =
+            holds.find(|hold| hold.from >= healed_at || !is_steady && hold.until >= log.ended_at);
+        figures.push(LockFigures {
+            lock: usage.name(),
+            acquisitions: usage.holds.len(),
+            hits: hits.clone().count(),
+            takeovers: hits.filter(|hit| hit.was_taken_over()).count(),
+            longest_gap: gaps.iter().map(length_of).max().unwrap_or_default(),
+            recovery: resumed.map(|hold| length_of(&(healed_at..hold.from))),
+        });
+    }
+    figures.sort_by_key(|lock| Reverse(lock.acquisitions));
+    figures
+}

@@ -1,0 +1,318 @@
+//! The search for stalls of the user's service in the recovery period, which follows the faults.
+//!
+//! Only locks in steady use can stall, and each is compared with its own past. A leader that keeps
+//! its lock and a job that runs rarely are therefore no stalls.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use redlock_console::output::percentile;
+
+use super::super::run_log::RunLog;
+use super::super::scenario::Scenario;
+use super::super::service::locks::{ObservedHold, group_of};
+use super::lock_usage::{LockUsage, Usage, length_of};
+use super::{Availability, Guarantees, nanos};
+
+/// A stall lasts this many times longer than any earlier hold or idle period of its lock.
+const MARGIN: f64 = 1.5;
+/// A stall of this length prolongs the recovery period, until the stall has ended or is certain.
+const SUSPICIOUS: Duration = Duration::from_secs(2);
+/// The shortest deadlock. A timeout ends a deadlock, so this is below the `max_wait` of the
+/// scenario `service`.
+const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
+/// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's holds.
+/// The median would not do, because most holds of such a service may be deadlocked.
+const DEADLOCK_FACTOR: u32 = 10;
+
+/// A stall is not blamed on the service if the tool's own clients could not lock for this share of
+/// its time. They rest between locks, so they see only a part of an outage.
+const UNAVAILABLE_SHARE: f64 = 0.25;
+
+/// A period without faults in which the service made no progress with a lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stall {
+    pub(crate) kind: StallKind,
+    pub(crate) period: Range<u64>,
+    /// A sentence without a full stop.
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StallKind {
+    /// Instances ask for a lock that no longer changes hands.
+    Blocked,
+    /// Holders wait for each other's locks.
+    Deadlock,
+    /// The instances have stopped asking. A dead worker looks like work that has run out.
+    Idle,
+    /// The tool's own clients could not lock either, so the service may be blameless.
+    LockUnavailable,
+}
+
+/// Returns the stalls of a finished run, or `None` if the run ended before its recovery period did.
+pub(super) fn find_stalls(
+    log: &RunLog,
+    guarantees: &Guarantees,
+    scenario: &Scenario,
+) -> Option<Vec<Stall>> {
+    let Some(length) = scenario.recovery else {
+        return Some(Vec::new());
+    };
+    let recovery = Recovery::until(log.ended_at, log, guarantees, scenario);
+    (length_of(&recovery.period) >= length).then(|| recovery.stalls(length))
+}
+
+/// Whether the recovery period can end at `now`. A beginning stall prolongs it, at most to twice
+/// its length.
+pub(crate) fn is_recovery_decided(
+    log: &RunLog,
+    guarantees: &Guarantees,
+    scenario: &Scenario,
+    now: u64,
+) -> bool {
+    let Some(length) = scenario.recovery else {
+        return true;
+    };
+    let recovery = Recovery::until(now, log, guarantees, scenario);
+    match length_of(&recovery.period) {
+        elapsed if elapsed < length => false,
+        elapsed if elapsed >= length * 2 => true,
+        _ => recovery.suspects().is_empty() || !recovery.stalls(length).is_empty(),
+    }
+}
+
+/// A lock without progress up to the end of the recovery period.
+struct Suspect {
+    stall: Stall,
+    /// The longest time for which the lock has been in this state before, and then made progress.
+    precedent: Duration,
+}
+
+struct Recovery<'a> {
+    log: &'a RunLog,
+    scenario: &'a Scenario,
+    usage: LockUsage<'a>,
+    availability: Availability,
+    /// The time since all faults were healed and every instance could reach a quorum.
+    period: Range<u64>,
+}
+
+impl<'a> Recovery<'a> {
+    fn until(now: u64, log: &'a RunLog, guarantees: &Guarantees, scenario: &'a Scenario) -> Self {
+        let clients = scenario.exposed_clients();
+        let healthy = clients.filter_map(|client| guarantees.healthy_periods(log, client).pop());
+        let healings = log
+            .faults
+            .iter()
+            .map(|fault| fault.healed_at.unwrap_or(now));
+        let start = healthy.map(|period| period.start).chain(healings).max();
+        Self {
+            log,
+            scenario,
+            availability: Availability::until(now, log),
+            usage: LockUsage::of(log, guarantees, now),
+            period: start.unwrap_or(now).min(now)..now,
+        }
+    }
+
+    /// Returns the first deadlock, and the other stalls that have lasted for `limit` without faults.
+    fn stalls(&self, limit: Duration) -> Vec<Stall> {
+        let mut stalls = Vec::from_iter(self.first_deadlock());
+        for Suspect {
+            mut stall,
+            precedent,
+        } in self.suspects()
+        {
+            let lasted = length_of(&self.clip(&stall.period));
+            if !self.was_lock_available(&stall.period) {
+                stall.kind = StallKind::LockUnavailable;
+                stall.text =
+                    "the service made no progress after the faults, but the built-in clients had \
+                              gaps too; the machine or the nodes may be overloaded"
+                        .to_owned();
+            }
+            if lasted >= limit.max(precedent.mul_f64(MARGIN)) {
+                stalls.push(stall);
+            }
+        }
+        // Workers that wait for a blocked lock do not ask for their other locks.
+        if stalls.iter().any(|stall| stall.kind != StallKind::Idle) {
+            stalls.retain(|stall| stall.kind != StallKind::Idle);
+        }
+        stalls.dedup_by(|one, other| one.text == other.text);
+        stalls
+    }
+
+    fn suspects(&self) -> Vec<Suspect> {
+        let blocked = self
+            .usage
+            .locks
+            .values()
+            .filter_map(|lock| self.blocked(lock));
+        let idle = self
+            .usage
+            .groups
+            .values()
+            .filter_map(|group| self.idle(group));
+        blocked.chain(idle).collect()
+    }
+
+    /// Returns the last hold of locks in steady use, if it began suspiciously long ago.
+    fn overdue_hold(&self, usage: &Usage<'a>) -> Option<&'a ObservedHold> {
+        let last = *usage.holds.last()?;
+        // The key of a killed holder rightly blocks its lock for a TTL.
+        let is_orphan =
+            last.orphaned_at.is_some() && last.until + nanos(SUSPICIOUS) > self.period.end;
+        let is_overdue = length_of(&(last.from..self.period.end)) >= SUSPICIOUS;
+        (is_overdue && !is_orphan && usage.is_steady()).then_some(last)
+    }
+
+    fn blocked(&self, lock: &Usage<'a>) -> Option<Suspect> {
+        let last = self.overdue_hold(lock)?;
+        let period = last.from..self.period.end;
+        let judged = self.clip(&period);
+        let waits = self.log.service.locks.waits(&last.lock, judged.clone());
+        if length_of(&(waits.first()?.at..waits.last()?.at)) < length_of(&judged) / 2 {
+            return None;
+        }
+        let mut text = format!(
+            "{} has not changed hands since {}, although instances keep asking for it",
+            last.lock.escape_debug(),
+            self.format_time(last.from),
+        );
+        if last.until >= period.end {
+            let holder = &self.log.service.instances[last.instance].name;
+            text +=
+                &format!(": {holder} still holds it; look for a leaked guard or a task that hangs");
+        }
+        Some(Suspect {
+            stall: Stall {
+                kind: StallKind::Blocked,
+                period,
+                text,
+            },
+            precedent: lock.lengths().max()?,
+        })
+    }
+
+    fn idle(&self, group: &Usage<'a>) -> Option<Suspect> {
+        if self.scenario.has_finite_work || !group.has_running_user(self.log) {
+            return None;
+        }
+        let last = self.overdue_hold(group)?;
+        let text = format!(
+            "the service used {} steadily, but stopped at {} although it is still running: look \
+             for a worker that has ended on an error, or pass --finite-work if its work has run out",
+            group.name().escape_debug(),
+            self.format_time(last.from),
+        );
+        let period = last.from..self.period.end;
+        Some(Suspect {
+            stall: Stall {
+                kind: StallKind::Idle,
+                period,
+                text,
+            },
+            precedent: group.intervals().map(|one| length_of(&one)).max()?,
+        })
+    }
+
+    /// Finds overlong holds at the same time, each of whose holders waits for another of the locks.
+    fn first_deadlock(&self) -> Option<Stall> {
+        let overlong = self.overlong_holds();
+        overlong.iter().find_map(|latest| {
+            let start = latest.from.max(self.period.start);
+            let end = start + nanos(DEADLOCK_MIN);
+            let mut cycle = overlong.clone();
+            cycle.retain(|hold| hold.from <= start && end <= hold.until);
+            // Each round removes the holders that wait for none of the remaining locks.
+            for _ in 0..cycle.len() {
+                let held = cycle.clone();
+                cycle.retain(|hold| self.awaited_lock(hold, &held, end).is_some());
+            }
+            let until = cycle.iter().map(|hold| hold.until).min()?;
+            let mut text = format!("deadlock at {}:", self.format_time(start));
+            for hold in &cycle {
+                text += &format!(
+                    " {} held {} and waited for {};",
+                    self.log.service.instances[hold.instance].name,
+                    hold.lock.escape_debug(),
+                    self.awaited_lock(hold, &cycle, end)?.escape_debug(),
+                );
+            }
+            text += " acquire locks in one order, or together with `multi`";
+            if until >= self.period.end {
+                text += "; leaked guards look the same";
+            }
+            let period = self.clip(&(start..until));
+            Some(Stall {
+                kind: StallKind::Deadlock,
+                period,
+                text,
+            })
+        })
+    }
+
+    /// Returns the holds of the recovery period that are long enough for a deadlock.
+    fn overlong_holds(&self) -> Vec<&'a ObservedHold> {
+        let mut limits = BTreeMap::new();
+        for (name, group) in &self.usage.groups {
+            if let Some(brief) = percentile(group.lengths(), 25).filter(|_| group.is_steady()) {
+                limits.insert(name, DEADLOCK_MIN.max(brief * DEADLOCK_FACTOR));
+            }
+        }
+        let holds = self.log.service.locks.holds().iter();
+        holds
+            .filter(|hold| hold.until > self.period.start && hold.orphaned_at.is_none())
+            .filter(|hold| {
+                let length = length_of(&self.clip(&(hold.from..hold.until)));
+                limits
+                    .get(&group_of(&hold.lock))
+                    .is_some_and(|limit| length >= *limit)
+            })
+            .filter(|hold| self.was_lock_available(&(hold.from..hold.until)))
+            .collect()
+    }
+
+    /// Returns a lock of another instance among `held` for which the holder of `hold` has waited
+    /// before `end`.
+    fn awaited_lock(
+        &self,
+        hold: &ObservedHold,
+        held: &[&'a ObservedHold],
+        end: u64,
+    ) -> Option<&'a str> {
+        let others = held
+            .iter()
+            .filter(|other| other.instance != hold.instance && other.lock != hold.lock);
+        others.map(|other| other.lock.as_str()).find(|lock| {
+            let waits = self.log.service.locks.waits(lock, hold.from..end);
+            waits.iter().any(|wait| wait.instance == hold.instance)
+        })
+    }
+
+    fn was_lock_available(&self, period: &Range<u64>) -> bool {
+        let period = self.clip(period);
+        let gaps = self.availability.gaps.iter();
+        let overlaps = gaps.map(|gap| gap.from.max(period.start)..gap.until.min(period.end));
+        let unavailable: Duration = overlaps.map(|overlap| length_of(&overlap)).sum();
+        unavailable < length_of(&period).mul_f64(UNAVAILABLE_SHARE)
+    }
+
+    /// Returns the part of `period` that lies within the recovery period.
+    fn clip(&self, period: &Range<u64>) -> Range<u64> {
+        period.start.max(self.period.start)..period.end.min(self.period.end)
+    }
+
+    fn format_time(&self, time: u64) -> String {
+        format!(
+            "{:.1} s",
+            length_of(&(self.log.began_at..time)).as_secs_f64()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,161 @@
+//! Made-up runs of two instances. They last a minute, and the recovery period begins at 40 s. Times
+//! are milliseconds.
+
+use redlock_testing::Nemesis;
+
+use super::super::tests::{at, hit, hold, promise, run};
+use super::*;
+use crate::chaos::plan::FaultAction;
+use crate::chaos::scenario::ClientFault;
+use crate::chaos::service::locks::{ObservedLocks, tests as monitor};
+use crate::chaos::service::log::InstanceLog;
+
+struct Scene {
+    log: RunLog,
+    scenario: Scenario,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut log = run(1);
+        log.service.locks = ObservedLocks::new(1);
+        for name in ["first", "second"] {
+            log.service.instances.push(InstanceLog {
+                name: name.to_owned(),
+                exited_at: None,
+            });
+        }
+        let pause = FaultAction::Node {
+            node: 0,
+            nemesis: Nemesis::Pause,
+        };
+        hit(&mut log, pause, 39_000, 40_000);
+        let mut scenario = Scenario::of_text("about = 'x'\nduration = '40s'\nclients = 1");
+        scenario.instances = 2;
+        scenario.recovery = Some(Duration::from_secs(10));
+        Self { log, scenario }
+    }
+
+    fn send(&mut self, instance: usize, time: u64, line: &str) {
+        let locks = &mut self.log.service.locks;
+        monitor::run(locks, &[0], Some(instance), at(time) / monitor::MS, line);
+    }
+
+    fn ask(&mut self, instance: usize, lock: &str, time: u64) {
+        self.send(instance, time, &format!("SET {lock} token NX PX 99000"));
+    }
+
+    /// Holds the locks `a` and `b` briefly, five times a second.
+    fn work(&mut self, period: Range<u64>) {
+        for time in period.step_by(200) {
+            self.ask(0, "a", time);
+            self.ask(1, "b", time);
+            self.send(0, time + 5, "DEL a b");
+        }
+    }
+
+    /// The first instance acquires `a` and keeps it, while the second polls.
+    fn keep(&mut self, period: Range<u64>) {
+        self.ask(0, "a", period.start);
+        for time in period.step_by(1000) {
+            self.ask(1, "a", time);
+        }
+    }
+
+    fn stalls(&self) -> Vec<StallKind> {
+        let stalls = find_stalls(&self.log, &promise(), &self.scenario).unwrap();
+        stalls.iter().map(|stall| stall.kind).collect()
+    }
+
+    fn is_decided(&self, time: u64) -> bool {
+        is_recovery_decided(&self.log, &promise(), &self.scenario, at(time))
+    }
+}
+
+#[test]
+fn working_service_ends_the_recovery_period_on_time() {
+    let mut scene = Scene::new();
+    scene.work(0..60_000);
+    assert!(!scene.is_decided(49_000));
+    assert!(scene.is_decided(50_000));
+    assert_eq!(scene.stalls(), []);
+}
+
+#[test]
+fn leaked_guard_prolongs_the_recovery_period_and_is_a_stall() {
+    let mut scene = Scene::new();
+    scene.work(0..46_000);
+    scene.keep(46_000..60_000);
+    // The release at shutdown must not make the stall its own precedent.
+    scene.send(0, 61_000, "DEL a");
+    assert!(!scene.is_decided(55_000));
+    assert!(scene.is_decided(56_000));
+    assert_eq!(scene.stalls(), [StallKind::Blocked]);
+    // The tool's own client has waited for a free lock meanwhile.
+    hold(&mut scene.log, 0, [47_000, 55_000, 55_010, 58_000], 1);
+    assert_eq!(scene.stalls(), [StallKind::LockUnavailable]);
+}
+
+#[test]
+fn idle_service_is_reported_unless_it_has_exited_or_declared_finite_work() {
+    let mut scene = Scene::new();
+    scene.work(0..20_000);
+    assert_eq!(scene.stalls(), [StallKind::Idle; 2]);
+    scene.log.service.instances[0].exited_at = Some(at(20_000));
+    assert_eq!(scene.stalls(), [StallKind::Idle]);
+    scene.scenario.has_finite_work = true;
+    assert_eq!(scene.stalls(), []);
+}
+
+#[test]
+fn leader_with_a_standby_is_no_stall_despite_rollbacks_in_a_partition() {
+    let mut scene = Scene::new();
+    for client in [1, 2] {
+        let fault = ClientFault::Cut;
+        hit(
+            &mut scene.log,
+            FaultAction::Client { client, fault },
+            0,
+            5_000,
+        );
+    }
+    scene.work(0..6_000);
+    scene.keep(7_000..60_000);
+    assert_eq!(scene.stalls(), []);
+}
+
+#[test]
+fn job_that_runs_in_rare_bursts_is_no_stall() {
+    let mut scene = Scene::new();
+    scene.work(0..5_000);
+    scene.work(35_000..40_000);
+    assert_eq!(scene.stalls(), []);
+}
+
+#[test]
+fn long_hold_with_a_precedent_is_no_stall() {
+    let mut scene = Scene::new();
+    scene.work(0..5_000);
+    scene.keep(5_000..20_000);
+    scene.work(20_000..45_000);
+    scene.keep(45_000..60_000);
+    assert_eq!(scene.stalls(), []);
+}
+
+#[test]
+fn deadlock_needs_a_cycle_and_a_time_without_faults() {
+    for (start, awaited, expected) in [
+        (45_000, "a", &[StallKind::Deadlock][..]),
+        (45_000, "b", &[]),
+        (38_000, "a", &[]),
+    ] {
+        let mut scene = Scene::new();
+        scene.work(0..start);
+        scene.ask(0, "a", start);
+        scene.ask(1, "b", start + 1);
+        scene.ask(0, "b", start + 2);
+        scene.ask(1, awaited, start + 3);
+        scene.work(start + 2_000..60_000);
+        assert_eq!(scene.stalls(), expected, "{start} {awaited}");
+    }
+}
