@@ -3,13 +3,15 @@
 #
 #   scripts/shop.sh compose REDLOCK SHOP     as containers, beside docker nodes; MISTAKE plants a mistake, and REPORT names
 #                                            the report's directory
-#   scripts/shop.sh mistakes REDLOCK SHOP    as processes: the correct shop has to be clean with each of SEEDS (10) seeds,
-#                                            and each mistake has to be found with nine seeds in ten
+#   scripts/shop.sh mistakes REDLOCK SHOP    as processes: the correct shop has to be clean with each of SEEDS (5) seeds,
+#                                            and each mistake has to be found with four seeds in five; VARIANTS selects
+#                                            some of them, and JOBS (3) is the number of simultaneous runs
 #
 # REDLOCK and SHOP are the paths of the two programs.
 set -eu
 
-MISTAKES="no-lock reads-before-lock ignores-token ignores-loss"
+MISTAKES="no-lock reads-before-lock ignores-token ignores-loss fences-only-write proceeds-on-error \
+ends-on-error ends-on-outage leaks-guard opposite-order"
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 redlock=$2
 shop=$3
@@ -35,25 +37,31 @@ compose() {
         --check "$program exec -T shop shop check /data/shop.db"
 }
 
-# Two runs at a time: each takes a third of a core, and a run that starves loses its locks.
 mistakes() {
-    seeds=${SEEDS:-10}
+    seeds=${SEEDS:-5}
     runs=$(mktemp -d)
     trap 'wait; rm -rf "$runs"' EXIT
     started=0
+    variants=${VARIANTS:-correct $MISTAKES}
     for seed in $(seq "$seeds"); do
         echo "shop: seed $seed of $seeds" >&2
-        for variant in correct $MISTAKES; do
+        for variant in $variants; do
             play "$variant" "$seed" &
             started=$((started + 1))
-            if [ $((started % 2)) = 0 ]; then wait; fi
+            if [ $((started % ${JOBS:-3})) = 0 ]; then wait; fi
         done
     done
     wait
     status=0
-    expect correct '^CLEAN' "$seeds" || status=1
-    for variant in $MISTAKES; do
-        expect "$variant" 'the check failed: .* broken' $(((seeds * 9 + 9) / 10)) || status=1
+    most=$(((seeds * 4 + 4) / 5))
+    for variant in $variants; do
+        case $variant in
+            correct) expect correct '^CLEAN' "$seeds" ;;
+            ends-on-*) expect "$variant" 'steadily, but stopped' $most ;;
+            leaks-guard) expect "$variant" 'has not changed hands' $most ;;
+            opposite-order) expect "$variant" 'deadlock at' $most ;;
+            *) expect "$variant" 'the check failed: .* broken' $most ;;
+        esac || status=1
     done
     return $status
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior};
+use rusqlite::{Connection, Transaction, TransactionBehavior};
 
 /// How long to wait for an instance that was paused within a transaction.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -14,22 +14,32 @@ const BREACHES_SHOWN: usize = 5;
 const SCHEMA: &str = "
     PRAGMA synchronous = OFF;
     BEGIN IMMEDIATE;
-    CREATE TABLE IF NOT EXISTS stock AS SELECT 100000 AS items, 0 AS fence;
-    CREATE TABLE IF NOT EXISTS sales (item INTEGER, instance TEXT);
-    CREATE TABLE IF NOT EXISTS mails (edition INTEGER, instance TEXT);
+    CREATE TABLE IF NOT EXISTS stock AS
+        SELECT column1 AS product, 1 AS next_item, 0 AS fence FROM (VALUES (1), (2));
+    CREATE TABLE IF NOT EXISTS sales (product INTEGER, item INTEGER, instance TEXT);
+    CREATE TABLE IF NOT EXISTS mails (term INTEGER, instance TEXT);
     COMMIT;";
 
 const SOLD_TWICE: &str = "
-    SELECT format('item %d was sold %d times: by %s', item, count(*), group_concat(instance, ', then by '))
+    SELECT format('item %d of product %d was sold %d times: by %s',
+                  item, product, count(*), group_concat(instance, ', then by '))
     FROM (SELECT rowid AS sale, * FROM sales ORDER BY rowid)
-    GROUP BY item HAVING count(*) > 1 ORDER BY min(sale)";
+    GROUP BY product, item HAVING count(*) > 1 ORDER BY min(sale)";
 
-/// An edition is the fencing token of its lock, so a mail is late if a larger edition came before.
+/// A term is the fencing token of a leader, so a mail is late if a larger term came before.
 const SENT_LATE: &str = "
-    SELECT format('%s sent %d mails of newsletter %d after another instance had taken the lock',
-                  instance, count(*), edition)
-    FROM (SELECT *, max(edition) OVER (ORDER BY rowid) AS newest FROM mails)
-    WHERE edition < newest GROUP BY edition HAVING count(*) > 1 ORDER BY edition";
+    SELECT format('%s sent %d mails in term %d after another instance had taken the lock',
+                  instance, count(*), term)
+    FROM (SELECT *, max(term) OVER (ORDER BY rowid) AS newest FROM mails)
+    WHERE term < newest GROUP BY term HAVING count(*) > 1 ORDER BY term";
+
+/// An item that is about to be sold.
+pub(crate) struct Item {
+    pub(crate) product: i64,
+    pub(crate) number: i64,
+    /// The fencing token that the database checks. Without one, it accepts the sale.
+    pub(crate) token: Option<i64>,
+}
 
 pub(crate) struct Books {
     database: Connection,
@@ -47,35 +57,43 @@ impl Books {
         Ok(Self { database, instance })
     }
 
-    /// Reads the stock without a lock, as for a product page.
-    pub(crate) fn stock(&self) -> Result<i64> {
-        self.number("SELECT items FROM stock")
+    pub(crate) fn next_item(&self, product: i64) -> Result<Item> {
+        let sql = "SELECT next_item FROM stock WHERE product = ?1";
+        let number = self.database.query_one(sql, [product], |row| row.get(0))?;
+        Ok(Item {
+            product,
+            number,
+            token: None,
+        })
     }
 
-    /// Records the fencing token and reads the stock, in one statement. Returns `None` if a later
-    /// holder has been there.
-    pub(crate) fn stamp_and_read_stock(&self, token: i64) -> Result<Option<i64>> {
-        let sql = "UPDATE stock SET fence = ?1 WHERE fence <= ?1 RETURNING items";
-        let stock = self.database.query_one(sql, [token], |row| row.get(0));
-        Ok(stock.optional()?)
+    /// Records a fencing token, unless a later holder has been there.
+    pub(crate) fn stamp(&self, product: i64, token: i64) -> Result<()> {
+        let sql = "UPDATE stock SET fence = max(fence, ?2) WHERE product = ?1";
+        self.database.execute(sql, (product, token))?;
+        Ok(())
     }
 
-    /// Sells the last item of `stock` items. Returns whether the database accepted the token.
-    pub(crate) fn sell(&self, stock: i64, token: Option<i64>) -> Result<bool> {
+    /// Sells all items or none. Returns whether the database accepted their tokens.
+    pub(crate) fn sell(&self, items: &[Item]) -> Result<bool> {
         let sale = Transaction::new_unchecked(&self.database, TransactionBehavior::Immediate)?;
-        let sql = "UPDATE stock SET items = ?1 - 1 WHERE ?2 IS NULL OR fence = ?2";
-        if sale.execute(sql, (stock, token))? == 0 {
-            return Ok(false);
+        for item in items {
+            let sql = "UPDATE stock SET next_item = ?2 + 1, fence = coalesce(?3, fence)
+                       WHERE product = ?1 AND fence <= coalesce(?3, fence)";
+            if sale.execute(sql, (item.product, item.number, item.token))? == 0 {
+                return Ok(false);
+            }
+            let sql = "INSERT INTO sales VALUES (?1, ?2, ?3)";
+            sale.execute(sql, (item.product, item.number, &self.instance))?;
         }
-        sale.execute("INSERT INTO sales VALUES (?1, ?2)", (stock, &self.instance))?;
         sale.commit()?;
         Ok(true)
     }
 
     /// Stands in for the mail server and its log. It accepts every mail.
-    pub(crate) fn record_mail(&self, edition: i64) -> Result<()> {
+    pub(crate) fn record_mail(&self, term: i64) -> Result<()> {
         let sql = "INSERT INTO mails VALUES (?1, ?2)";
-        self.database.execute(sql, (edition, &self.instance))?;
+        self.database.execute(sql, (term, &self.instance))?;
         Ok(())
     }
 

@@ -22,6 +22,10 @@ services:
       REDLOCK_NODES: redis://redis-a,redis://redis-b,redis://redis-c
       # A container keeps its own settings. A fault lasts until a lock has expired, so a short TTL allows more faults.
       REDLOCK_TTL: 1s
+      # The partitions of the scenario must outlast a wait.
+      REDLOCK_MAX_WAIT: 2s
+      # Docker needs tens of milliseconds to pause a container, so faults would rarely hit a shorter critical section.
+      SHOP_PAYMENT_MS: 200
     volumes: [books:/data]
 
 volumes:
