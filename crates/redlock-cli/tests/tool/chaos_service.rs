@@ -157,24 +157,26 @@ fn a_command_that_forks_and_exits_has_not_been_tested_and_leaves_nothing_behind(
 #[cfg(target_os = "linux")]
 #[test]
 fn faults_hit_whole_process_trees_which_end_even_if_the_tool_is_killed() {
-    let fault = "[[fault]]\nclients = \"all\"\nnemesis =";
+    let fault = "[[fault]]\nwhen = 'holding'\nnemesis =";
     let scene = scenario(&format!(
-        "duration = \"99s\"\nclients = 1\n{fault} \"kill-client\"\nat = \"3s\"\nfor = \"10ms\"\n\
-         {fault} \"pause-client\"\nat = \"8s\"\nfor = \"80s\"\n"
+        "duration = '5m'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '3s'\n\
+         [work]\nrest = '500ms'\n{fault} 'kill-client'\nlock = 'kill'\nfor = '10ms'\n\
+         {fault} 'pause-client'\nlock = 'pause'\nfor = '4m'\n"
     ));
-    scene.write("service.sh", format!("{DAEMON}; exec sleep 600"));
-    let chaos = start(
-        &scene,
-        "--scenario mine.toml --start-timeout 0s --instances 2 -- sh service.sh",
-    );
-    let killed = [0, 1].map(|instance| daemon(&scene, instance));
-    await_end(&killed);
-    eventually("the daemons of the new instances are paused", || {
-        [0, 1].iter().all(|one| is_stopped(daemon(&scene, *one)))
-    });
-    let paused = [0, 1].map(|instance| daemon(&scene, instance));
+    // The instance triggers each fault with a lock, once the test has seen its daemon. A fault at a
+    // fixed time could precede the daemon on a busy machine.
+    let trigger = "until [ -s next ]; do sleep 0.1; done; lock=$(cat next); rm next daemon-0; \
+                   exec redlock run $lock -- sleep 600";
+    scene.write("service.sh", format!("{DAEMON}; {trigger}"));
+    let chaos = start(&scene, "--scenario mine.toml -- sh service.sh");
+    let killed = daemon(&scene, 0);
+    scene.write("next", "kill");
+    await_end(&[killed]);
+    let paused = daemon(&scene, 0);
+    scene.write("next", "pause");
+    eventually("the new daemon is paused", || is_stopped(paused));
     chaos.end(Signal::KILL, 137);
-    await_end(&paused);
+    await_end(&[paused]);
 }
 
 #[test]
