@@ -318,7 +318,7 @@ fn mistakes_are_told_before_anything_starts() {
 #[test]
 fn the_ready_scenarios_are_listed() {
     let listed = Scene::new(1).run("chaos --list");
-    assert_eq!(listed.ends(0).stdout.lines().count(), 16, "{listed:?}");
+    assert_eq!(listed.ends(0).stdout.lines().count(), 17, "{listed:?}");
 }
 
 #[test]

@@ -298,9 +298,8 @@ impl Run {
         targets: Arc<Targets>,
         command: String,
     ) -> Self {
-        let longest = scenario.work.hold.max(scenario.work.long_hold);
         Self {
-            guarantees: Guarantees::of(settings, longest),
+            guarantees: Guarantees::of(settings, &scenario),
             settings: settings::explicit_settings(settings),
             node_source: kind,
             scenario,

@@ -13,7 +13,7 @@ use redlock_testing::{Clients, ClockStep, Nemesis};
 use super::super::plan::FaultAction;
 use super::super::quarantine::Quarantine;
 use super::super::run_log::{AppliedFault, RunLog};
-use super::super::scenario::ClientFault;
+use super::super::scenario::{ClientFault, FaultKind, Scenario};
 use super::nanos;
 
 /// How long a failed attempt may take to delete its keys on a busy machine. A key that stays longer
@@ -21,6 +21,9 @@ use super::nanos;
 const ROLLBACK_TIME: Duration = Duration::from_secs(1);
 /// Extra time allowed for acquiring a lock on a busy machine.
 const ACQUIRE_SLACK: Duration = Duration::from_secs(3);
+
+/// The longest TTL that a quarantine outlasts.
+const PROTECTED_TTL_MAX: Duration = Duration::from_secs(20);
 
 /// The clock drift that the default settings tolerate: 1 %. A run with a lower drift setting is
 /// still judged by this value.
@@ -41,6 +44,8 @@ pub(crate) struct Guarantees {
     /// How much faster than real time a clock may run, in parts per million.
     pub(crate) drift_ppm: i64,
     pub(crate) quarantine: Quarantine,
+    /// Whether a flush is beyond what the restart guard promises with these settings and faults.
+    pub(crate) is_flush_unprotected: bool,
     /// The prefix of all keys.
     pub(crate) key_prefix: String,
     /// How long a failed attempt may take to delete its keys.
@@ -55,7 +60,14 @@ impl Guarantees {
     /// connection attempts, plus the delays of a busy machine.
     pub(super) const RECONNECT: Duration = Duration::from_secs(3);
 
-    pub(crate) fn of(settings: &Settings, longest_hold: Duration) -> Self {
+    pub(crate) fn of(settings: &Settings, scenario: &Scenario) -> Self {
+        let longest_hold = scenario.work.hold.max(scenario.work.long_hold);
+        // Without its scripts, a flushed node on this machine looks unused to a new client.
+        let flushes_scripts = scenario.all_faults().any(|fault| {
+            fault.kind == FaultKind::Node(Nemesis::ScriptFlush)
+                && !scenario.excludes_fault(fault.name)
+        });
+        let trusts_empty_nodes = value_of(settings, "dangerous_no_locks_on_new_nodes") == "true";
         let factor: f64 = value_of(settings, "clock_drift_factor")
             .parse()
             .unwrap_or_default();
@@ -74,6 +86,7 @@ impl Guarantees {
                 length: settings.quarantine(),
                 volatile_nodes: BTreeSet::new(),
             },
+            is_flush_unprotected: ttl > PROTECTED_TTL_MAX || trusts_empty_nodes || flushes_scripts,
             key_prefix: value_of(settings, "key_prefix"),
             rollback_within: settings.node_timeout() + ROLLBACK_TIME,
             // A waiter may have to wait for the current holder to finish (`longest_hold`), or for a
@@ -102,7 +115,7 @@ impl Guarantees {
 
     pub(crate) fn assumption_broken_by(&self, nemesis: &Nemesis) -> Option<Assumption> {
         match nemesis {
-            Nemesis::FlushAll => Some(Assumption::Memory),
+            Nemesis::FlushAll if self.is_flush_unprotected => Some(Assumption::Memory),
             Nemesis::ClockRate { ppm } if i64::from(*ppm) > self.drift_ppm => {
                 Some(Assumption::Clocks)
             }
@@ -117,6 +130,7 @@ impl Guarantees {
             | Nemesis::ClockStep { .. }
             | Nemesis::ClockRate { .. }
             | Nemesis::MemoryFull
+            | Nemesis::FlushAll
             | Nemesis::ScriptFlush
             | _ => None,
         }

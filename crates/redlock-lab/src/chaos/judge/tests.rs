@@ -132,6 +132,7 @@ pub(super) fn promise() -> Guarantees {
             length: Duration::from_secs(5),
             ..Quarantine::default()
         },
+        is_flush_unprotected: false,
         key_prefix: String::new(),
         rollback_within: Duration::from_millis(1250),
         progress_bound: Duration::from_secs(10),
@@ -156,8 +157,8 @@ fn an_overlap_is_excused_by_what_breaks_an_assumption_and_by_nothing_else() {
         step: ClockStep::Backward(Duration::from_secs(40)),
     };
     let table = [
-        (Nemesis::FlushAll, 100, true),
-        (Nemesis::FlushAll, 5_000, false),
+        (Nemesis::FlushAll, 100, false),
+        (Nemesis::ClockRate { ppm: 10_001 }, 5_000, false),
         // The clock guard protects against steps.
         (ahead, 100, false),
         (back, 100, false),
@@ -507,4 +508,22 @@ fn quarantine_of_killed_volatile_nodes_is_not_stuck() {
     assert_eq!(check_progress(&log, &guarantees).violations().len(), 1);
     guarantees.quarantine.volatile_nodes = [0, 1].into();
     assert_eq!(check_progress(&log, &guarantees).violations(), []);
+}
+
+#[test]
+fn flush_is_excused_only_beyond_the_promise_of_the_restart_guard() {
+    for (rest, is_excused) in [
+        ("", false),
+        ("dangerous_no_restart_guard = true", false),
+        ("dangerous_no_locks_on_new_nodes = true", true),
+        ("ttl = '21s'\nmax_ttl = '21s'", true),
+        ("[[fault]]\nnemesis = 'script-flush'", true),
+    ] {
+        let text = format!("about = 'x'\nduration = '9s'\n[settings]\n{rest}");
+        let scenario = Scenario::of_text(&text);
+        let builder = scenario.client_builder().nodes(["redis://127.0.0.1"]);
+        let guarantees = Guarantees::of(&builder.settings().unwrap(), &scenario);
+        let broken = guarantees.assumption_broken_by(&Nemesis::FlushAll);
+        assert_eq!(broken.is_some(), is_excused, "{rest}");
+    }
 }

@@ -53,10 +53,10 @@ macro_rules! ready {
 }
 
 /// The built-in scenarios, as pairs of name and TOML text.
-pub(super) const BUILT_IN: [(&str, &str); 16] = ready! {
+pub(super) const BUILT_IN: [(&str, &str); 17] = ready! {
     "minority-down" "rolling-restart" "majority-outage" "flapping-node" "partitioned-client" "slow-node"
     "clock-step" "clocks-in-turn" "amnesia" "paused-writer" "paused-acquirer" "delayed-network"
-    "jumping-clocks" "lost-locks" "service" "random"
+    "jumping-clocks" "lost-locks" "flushed-nodes" "service" "random"
 };
 
 /// A parsed and validated scenario.
