@@ -1,3 +1,5 @@
+use std::iter;
+
 use super::*;
 use crate::eligibility::node_record::KnownPeer;
 use crate::types::Moment;
