@@ -1,6 +1,16 @@
 //! The rule by which the changes in a node record refuse a client.
+//!
+//! A change *bars* its next voter set until it is done, and its former set once it is closed. The
+//! *valid* set is then its other set or, if a later change is done, the next set of the latest one.
+//! A client that intersects a barred set is refused, unless it intersects the valid set too, or is
+//! the valid set with new ids.
+//!
+//! A node gets a new id whenever it loses its data, so the number of shared ids proves nothing. But
+//! a list keeps its length, and never regains a removed node. A client is therefore the valid set
+//! with new ids if it has as many nodes, and each id is in that set or has appeared since its
+//! change began. The restart guard keeps such clients apart, as after any replacement of a server.
 
-use super::{ChangeProgress, Membership, VoterSet};
+use super::{ChangeProgress, Membership, MembershipUsage, VoterSet};
 use crate::eligibility::node_record::NodeRecord;
 
 /// The reason why a node's votes do not count for a client with a given membership.
@@ -30,64 +40,91 @@ pub(crate) fn membership_refusal(
     record.memberships.iter().find_map(|(change, used)| {
         let present = &change.present;
         let next = change.next.as_ref()?;
-        // A change that clients still announce concerns every client. An abandoned change concerns
-        // only the clients that may be using its next voter set.
-        let concerns = membership.may_use(next, change)
-            || used.is_in_use(now, record.membership_in_use_period());
-        let is_open = used.progress < ChangeProgress::Done;
-        if is_open && concerns && !membership.reliably_intersects(present, next) {
-            return Some(MembershipRefusal::ChangeNotDone);
+        if used.progress < ChangeProgress::Done {
+            // A change that clients still announce concerns every client.
+            let is_early = if used.is_in_use(now, record.membership_in_use_period()) {
+                !membership.reliably_intersects(present, next)
+            } else {
+                record.bar(next, present, used).refuses(membership)
+            };
+            if is_early {
+                return Some(MembershipRefusal::ChangeNotDone);
+            }
         }
-        let is_late = used.is_closed() && membership.is_left_behind_by(change);
+        let is_late = used.is_closed() && record.bar(present, next, used).refuses(membership);
         is_late.then_some(MembershipRefusal::Retired)
     })
 }
 
 impl NodeRecord {
-    /// Whether `membership` is retired: a closed change has moved its clients on to a voter set
-    /// that `membership` does not intersect.
+    /// Whether `membership` is retired: a closed change refuses its clients, and not merely because
+    /// the valid voter set has unseen nodes.
     pub(crate) fn is_retired(&self, membership: &Membership) -> bool {
         self.memberships.iter().any(|(change, used)| {
             let next = change.next.as_ref().filter(|_| used.is_closed());
-            next.is_some_and(|next| {
-                membership.may_use(&change.present, change) && !membership.intersects_set(next)
-            })
+            let bar = next.map(|next| self.bar(&change.present, next, used));
+            bar.is_some_and(|bar| bar.refuses(membership) && !membership.intersects_set(bar.valid))
         })
+    }
+
+    /// Pairs `barred` with the valid voter set. `barred` and `other` are the two sets of the change
+    /// with the usage `used`.
+    fn bar<'a>(
+        &'a self,
+        barred: &'a VoterSet,
+        other: &'a VoterSet,
+        used: &MembershipUsage,
+    ) -> Bar<'a> {
+        let done =
+            self.memberships.iter().filter_map(|(change, later)| {
+                let goal = change.next.as_ref()?;
+                let is_later = used.first_announced < later.first_announced;
+                (is_later && later.progress == ChangeProgress::Done && goal.is_complete())
+                    .then_some((later.first_announced, &change.present, goal))
+            });
+        // Times alone must not lift a bar, because a late client can record an old change anew. A
+        // real return to the barred set has removed this change from the record.
+        let latest = done
+            .max()
+            .filter(|(_, start, goal)| *start != barred && !goal.intersects(barred));
+        let (began, _, valid) = latest.unwrap_or((used.first_announced, barred, other));
+        Bar {
+            record: self,
+            barred,
+            valid,
+            began,
+        }
     }
 }
 
-impl Membership {
-    /// Whether clients of this membership count as clients of `list`, one of the two voter sets of
-    /// `change`. They do if they intersect `list`, unless their current set is the other one.
-    ///
-    /// Example: after `2 of a b > 2 of a b c`, the node `c` restarts without its data and gets the
-    /// id `x`. `2 of a b x` intersects the former set, but is the next set with a new id. The rules
-    /// for replaced nodes keep it apart from `2 of a b c`, as they would without any change.
-    ///
-    /// The same holds if clients have raised their quorum since, because each of their quorums then
-    /// contains a quorum of the original size.
-    fn may_use(&self, list: &VoterSet, change: &Self) -> bool {
-        let ours = &self.present;
-        let mut others = change.voter_sets().filter(|other| *other != list);
-        // In a change with unseen nodes, an unknown id may be that of a node of `list`.
-        let uses_other = change.is_complete()
-            && others.any(|other| {
-                let mut differing = ours.members.iter().filter(|id| !other.contains(id));
-                ours.quorum_size >= other.quorum_size
-                    && ours.has_mostly_same_nodes(other)
-                    && differing.all(|id| !change.contains(id))
-            });
-        self.intersects_set(list) && !uses_other
+/// A voter set that clients must not use, and the set that they should use instead.
+struct Bar<'a> {
+    record: &'a NodeRecord,
+    barred: &'a VoterSet,
+    valid: &'a VoterSet,
+    /// When the change that names `valid` began.
+    began: u64,
+}
+
+impl Bar<'_> {
+    fn refuses(&self, client: &Membership) -> bool {
+        client.intersects_set(self.barred)
+            && !client.reliably_intersects(self.valid, self.barred)
+            && !self.is_valid_set_with_new_ids(&client.present)
     }
 
-    /// Whether `change` leaves the clients of this membership behind. That is so if this membership
-    /// may be the voter set that `change` starts from, but does not reliably intersect the set that
-    /// `change` leads to.
-    pub(super) fn is_left_behind_by(&self, change: &Self) -> bool {
-        let present = &change.present;
-        let next = change.next.as_ref();
-        next.is_some_and(|next| {
-            self.may_use(present, change) && !self.reliably_intersects(next, present)
-        })
+    /// Example: after `1 of a > 2 of a b c`, this is true for `2 of a x ~`, and false for `1 of a`.
+    /// It is false if a recorded set has unseen nodes, because an unknown id need not be new then.
+    fn is_valid_set_with_new_ids(&self, set: &VoterSet) -> bool {
+        let mut others = set.members.iter().filter(|id| !self.valid.contains(id));
+        self.barred.is_complete()
+            && self.valid.is_complete()
+            && set.node_count() == self.valid.node_count()
+            && others.all(|id| self.is_new(id))
+    }
+
+    fn is_new(&self, id: &str) -> bool {
+        let peer = self.record.peers.get(id);
+        !self.barred.contains(id) && peer.is_none_or(|peer| self.began <= peer.first_announced)
     }
 }

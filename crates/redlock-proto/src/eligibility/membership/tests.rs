@@ -591,13 +591,13 @@ fn only_a_complete_membership_that_matches_the_reachable_nodes_is_adopted() {
 }
 
 #[test]
-fn an_unseen_node_is_filled_in_only_if_an_abandoned_change_refuses_the_client() {
+fn an_unseen_node_is_filled_in_once_the_change_is_abandoned() {
     let change = "2 of a b ~ > 2 of a b d";
     let done = Node::of_list(OLD).changed(change);
     for (pause, client, is_filled_in) in [
         (100, "2 of a b x", true),
         (0, "2 of a b x", false),
-        (100, "2 of a b d", false),
+        (100, "2 of a b d", true),
     ] {
         let progress = done.later(pause).introduced(client).progress(change);
         assert_eq!(progress.is_none(), is_filled_in, "{pause} {client}");
@@ -676,4 +676,88 @@ fn a_former_set_stays_retired_although_it_resembles_the_next_one() {
         );
         assert!(node.record.is_retired(&former.into()), "{change}");
     }
+}
+
+/// The bug: with a minority down, each quorum of the client had a node of the first list, so the
+/// client counted as retired.
+#[test]
+fn the_latest_list_votes_with_new_ids_and_unseen_nodes() {
+    let three = "1 of a > 2 of a b c";
+    let five = "2 of a b c > 3 of a b c d e";
+    for (changes, client, retired) in [
+        (&[three][..], "2 of a x ~", "1 of a"),
+        (&[three], "2 of a x ~ > 2 of a d x", "1 of a"),
+        (&[five], "3 of a b x ~ ~", "2 of a b"),
+        (&[three, five], "3 of a d e ~ ~", OLD),
+        (&[five, "3 of a b d e x > 2 of a b x"], "2 of a b ~", OLD),
+        (
+            &["2 of a b c > 1 of a", "1 of a > 2 of a d e"],
+            "2 of a x ~",
+            "2 of a b ~",
+        ),
+    ] {
+        let node = changes
+            .iter()
+            .fold(Node::new(), |node, change| node.changed(change));
+        assert_eq!(node.bar(client), None, "{changes:?}");
+        assert_eq!(
+            node.bar(retired),
+            Some(MembershipRefusal::Retired),
+            "{changes:?}"
+        );
+    }
+}
+
+#[test]
+fn an_id_from_before_the_change_is_not_new() {
+    let node = Node::of_list(OLD).later(100).changed("1 of b > 2 of b d e");
+    let node = node.introduced("2 of b x ~");
+    assert_eq!(node.bar("2 of b x ~"), None);
+    assert_eq!(node.bar("2 of b c ~"), Some(MembershipRefusal::Retired));
+}
+
+/// Five nodes shrink to three, which grow to five others. The bug: a client of the first list was
+/// compared only with the second, and its quorum `a b d` missed the quorum `c f g`.
+#[test]
+fn a_retired_list_must_intersect_the_latest_list() {
+    let node = Node::new().changed("3 of a b c d e > 2 of a b c");
+    assert_eq!(node.bar("3 of a b c d ~"), None);
+    let node = node.changed("2 of a b c > 3 of a b c f g");
+    assert_eq!(node.bar("3 of a b c d ~"), Some(MembershipRefusal::Retired));
+}
+
+/// `d` replaces the dead `c`, and `e` replaces `d`. The bug: the second change counted as a
+/// rollback of the first, so the first list had votes again when `c` came back.
+#[test]
+fn a_second_replacement_does_not_readmit_the_dead_node() {
+    let node = Node::of_list(OLD).changed("2 of a b ~ > 2 of a b d");
+    let node = node.changed("2 of a b d > 2 of a b e");
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+}
+
+#[test]
+fn an_earlier_change_that_is_recorded_late_lifts_no_bar() {
+    for late in ["2 of a b x > 2 of a b c", "2 of a b c > 2 of a b f"] {
+        let mut node = Node::new().changed(BOTH);
+        let other = Node::new().later(100).changed(late);
+        node.record.memberships.extend(other.record.memberships);
+        assert_eq!(
+            node.bar("2 of a b ~"),
+            Some(MembershipRefusal::Retired),
+            "{late}"
+        );
+    }
+}
+
+/// The last client with both lists has not seen `c`. The bug: its form of the change stayed in the
+/// record, and refused new clients whenever `b` was down.
+#[test]
+fn an_incomplete_form_of_a_done_change_does_not_stay() {
+    let node = Node::new().changed("1 of a > 2 of a b c");
+    let node = node
+        .told("1 of a > 2 of a b ~")
+        .later(100)
+        .told("2 of a c ~");
+    assert_eq!(node.bar("2 of a c ~"), None);
+    assert_eq!(node.bar("1 of a"), Some(MembershipRefusal::Retired));
 }

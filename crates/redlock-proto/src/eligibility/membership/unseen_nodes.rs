@@ -12,7 +12,7 @@ use crate::eligibility::node_record::{NodeRecord, Observation};
 const COMPLETIONS_MAX: usize = MEMBERSHIPS_MAX / 2;
 
 impl NodeRecord {
-    /// Fills in the ids of unseen nodes in the closed changes that refuse the observing client.
+    /// Fills in the ids of unseen nodes in closed changes.
     ///
     /// Example: `d` replaces the dead node `c`, so the recorded change is
     /// `2 of a b ~ > 2 of a b d`. The placeholder `~` matches any id, including the new id that `d`
@@ -38,20 +38,19 @@ impl NodeRecord {
         observation: &Observation<'_>,
     ) -> Option<(Membership, MembershipUsage, BTreeSet<Membership>)> {
         let records = || iter::once(self).chain(observation.peer_records.iter().map(Arc::as_ref));
-        let mut refusing = self.memberships.iter().filter(|(change, used)| {
+        let mut unresolved = self.memberships.iter().filter(|(change, used)| {
             used.is_closed()
-                && !change.present.is_complete()
+                && !change.is_complete()
                 && **change != observation.membership
                 && used.is_abandoned(observation.now, self.membership_in_use_period())
-                && observation.membership.is_left_behind_by(change)
         });
-        refusing.find_map(|(change, used)| {
+        unresolved.find_map(|(change, used)| {
             let recorded = records().flat_map(|record| &record.memberships);
             let mut completions: BTreeSet<_> = recorded
                 .filter(|(longer, used)| used.is_closed() && change.is_incomplete_form_of(longer))
                 .map(|(longer, _)| longer.clone())
                 .collect();
-            if completions.is_empty() {
+            if completions.is_empty() && !change.present.is_complete() {
                 let missing = records().filter_map(|record| record.candidates_for_unseen(change));
                 completions.extend(missing.flat_map(|ids| change.possible_completions(&ids)));
             }

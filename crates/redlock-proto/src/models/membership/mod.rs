@@ -1,5 +1,5 @@
-//! A model of a membership change, with exact clocks. Clients use the old node list (0, 1, 2), both
-//! lists, or the new list (2, 3, 4).
+//! A model of a membership change, with exact clocks. Clients use the old node list, both lists, or
+//! the new list.
 //!
 //! Each client runs the shipped `EligibilityState`, which writes the nodes' records. A client
 //! observes some nodes and later makes an attempt on some nodes; anything may happen in between,
@@ -33,9 +33,7 @@ const NODES: usize = 5;
 const OLD: usize = 0;
 const BOTH: usize = 1;
 const NEW: usize = 2;
-/// The servers that each client uses.
-const SERVERS_OF: [Range<usize>; 3] = [0..3, 0..5, 2..5];
-/// The server that is on both lists. The client with both lists may have two connections to it.
+/// The server to which the client with both lists may have two connections.
 const SHARED: usize = 2;
 
 const STEP: Duration = Duration::from_secs(10);
@@ -74,6 +72,8 @@ enum Rule {
 #[derive(Clone, Debug)]
 struct MembershipModel {
     rule: Rule,
+    /// The servers that each client uses.
+    servers_of: [Range<usize>; 3],
     /// The last time step of the search.
     steps: u8,
     /// Whether the client that knows only the old node list, idle since step 0, may act again in
@@ -217,13 +217,13 @@ impl MembershipModel {
         client.has_observed = true;
         let client = client
             .eligibility
-            .get_or_insert_with(|| start_client(client_index, now));
+            .get_or_insert_with(|| self.start_client(client_index, now));
         // The second pass announces the membership that the first has completed.
         for server in nodes_in(reached).chain(nodes_in(reached)) {
             if client_index == BOTH {
                 self.falsify_record(&mut state.servers[server]);
             }
-            let node = server - SERVERS_OF[client_index].start;
+            let node = server - self.servers_of[client_index].start;
             let _ = client.observe(node, &mut state.servers[server], now);
         }
         Some(())
@@ -271,8 +271,8 @@ impl MembershipModel {
         }
         let mut clients = [BOTH, NEW].map(|index| {
             let client = state.clients[index].eligibility.clone();
-            let client = client.unwrap_or_else(|| start_client(index, now));
-            (client, SERVERS_OF[index].clone())
+            let client = client.unwrap_or_else(|| self.start_client(index, now));
+            (client, self.servers_of[index].clone())
         });
         run_until_all_vote(&mut clients[..1], &mut servers, now)
             .and_then(|now| run_until_all_vote(&mut clients, &mut servers, now))
@@ -285,15 +285,15 @@ impl MembershipModel {
             return None;
         }
         let eligibility = client.eligibility.as_ref()?;
-        let first = SERVERS_OF[client_index].start;
+        let first = self.servers_of[client_index].start;
         let counts = |server: &usize| self.vote_counts(eligibility, server - first, moment_at(now));
         let granted = |server: &usize| state.keys[*server].is_none();
         let granted: Vec<_> = nodes_in(reached).filter(counts).filter(granted).collect();
         let won: NodeSet = granted.iter().copied().map(NodeId).collect();
         let is_won = if self.rule == Rule::OneListAtATime && client_index == BOTH {
-            quorum_of_client(OLD).is_met_by(won) || quorum_of_client(NEW).is_met_by(won)
+            self.quorum_of_client(OLD).is_met_by(won) || self.quorum_of_client(NEW).is_met_by(won)
         } else {
-            quorum_of_client(client_index).is_met_by(won)
+            self.quorum_of_client(client_index).is_met_by(won)
         };
         // A failed attempt leaves no keys in this model. Such keys could only block other clients,
         // so they cannot cause a safety violation.
@@ -305,31 +305,54 @@ impl MembershipModel {
         }
         Some(())
     }
+
+    fn start_client(&self, client: usize, now: Moment) -> fixtures::Client {
+        // A client numbers its own nodes from 0.
+        let quorum = match client {
+            BOTH => self.quorum_of_client(BOTH),
+            _ => Quorum::majority(self.servers_of[client].len()),
+        };
+        let max_ttl = Ttl::from_duration(STEP * u32::from(TTL));
+        let settings = EligibilitySettings {
+            clock_guard: GuardMode::Off,
+            ..EligibilitySettings::usual(quorum, max_ttl)
+        };
+        fixtures::Client::new(settings, now)
+    }
+
+    fn quorum_of_client(&self, client: usize) -> Quorum {
+        let [old, _, new] = self
+            .servers_of
+            .clone()
+            .map(|list| list.map(NodeId).collect());
+        let of = |list| Quorum::of(list, QuorumSize::Majority).unwrap();
+        match client {
+            OLD => of(old),
+            BOTH => of(old).with_next(new, QuorumSize::Majority).unwrap(),
+            _ => of(new),
+        }
+    }
+
+    /// The client's servers, as a bit set.
+    fn all_servers_of(&self, client: usize) -> u8 {
+        self.servers_of[client]
+            .clone()
+            .map(|server| 1 << server)
+            .sum()
+    }
+
+    /// The majorities of the client's servers, as bit sets.
+    fn quorums_of(&self, client: usize) -> Vec<u8> {
+        let all = self.all_servers_of(client);
+        let subsets = (1..=all).filter(|set| set & all == *set);
+        subsets
+            .filter(|set| 2 * set.count_ones() > all.count_ones())
+            .collect()
+    }
 }
 
 fn moment_at(step: u8) -> Moment {
     Moment::default() + STEP * (10 + u32::from(step))
-}
-
-fn start_client(client: usize, now: Moment) -> fixtures::Client {
-    // A client numbers its own nodes from 0.
-    let quorum = quorum_of_client(if client == NEW { OLD } else { client });
-    let max_ttl = Ttl::from_duration(STEP * u32::from(TTL));
-    let settings = EligibilitySettings {
-        clock_guard: GuardMode::Off,
-        ..EligibilitySettings::usual(quorum, max_ttl)
-    };
-    fixtures::Client::new(settings, now)
-}
-
-fn quorum_of_client(client: usize) -> Quorum {
-    let [old, new] = [0b00111, 0b11100].map(|list| nodes_in(list).map(NodeId).collect());
-    let of = |list| Quorum::of(list, QuorumSize::Majority).unwrap();
-    match client {
-        OLD => of(old),
-        BOTH => of(old).with_next(new, QuorumSize::Majority).unwrap(),
-        _ => of(new),
-    }
 }
 
 fn nodes_in(reached: u8) -> impl Iterator<Item = usize> {
@@ -355,7 +378,7 @@ impl Model for MembershipModel {
             ..self.clone()
         };
         let both = Step::Observe(BOTH, self.both_reaches[0]);
-        let mut script = vec![Step::Observe(OLD, 0b00111), both];
+        let mut script = vec![Step::Observe(OLD, self.all_servers_of(OLD)), both];
         for _ in 0..SEARCH_START {
             script.extend([Step::TimePasses, both]);
         }
@@ -373,9 +396,8 @@ impl Model for MembershipModel {
         actions.extend(SideStep::ALL.map(Step::Side));
         for client in [OLD, BOTH, NEW] {
             let reached = match client {
-                OLD => vec![0b00011, 0b00101, 0b00110, 0b00111],
                 BOTH => self.both_reaches.clone(),
-                _ => vec![0b11000, 0b10100, 0b01100, 0b11100],
+                _ => self.quorums_of(client),
             };
             for reached in reached {
                 actions.push(Step::Observe(client, reached));

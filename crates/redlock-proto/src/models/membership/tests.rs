@@ -16,6 +16,7 @@ const ALL_BUT_SHARED_NODE: u8 = 0b11011;
 fn membership_change_model(rule: Rule, both_reaches: &[u8]) -> MembershipModel {
     MembershipModel {
         rule,
+        servers_of: [0..3, 0..5, 2..5],
         steps: 7,
         old_client_returns: true,
         both_reaches: both_reaches.to_vec(),
@@ -50,6 +51,38 @@ fn no_two_leases_overlap_while_the_node_list_changes() {
         ),
     ] {
         assert_no_counterexample(name, &model, &[ONE_HOLDER], NO_STATE_LIMIT);
+    }
+}
+
+/// One node grows to three, and a new node gets a new id at any time. A client of the new list can
+/// then intersect the old list without intersecting the recorded new one.
+fn growth_with_new_id(rule: Rule) -> MembershipModel {
+    MembershipModel {
+        servers_of: [0..1, 0..3, 0..3],
+        may_be_wiped: Some(2),
+        steps: 6,
+        ..membership_change_model(rule, &[0b111])
+    }
+}
+
+#[test]
+fn no_two_leases_overlap_while_the_list_changes_its_length() {
+    let shrinking = MembershipModel {
+        servers_of: [0..3, 0..3, 0..1],
+        ..membership_change_model(Rule::Shipped, &[0b111, 0b011])
+    };
+    for (name, model) in [
+        (
+            "members, growth and a new id",
+            growth_with_new_id(Rule::Shipped),
+        ),
+        ("members, three nodes shrink to one", shrinking),
+    ] {
+        assert_no_counterexample(name, &model, &[ONE_HOLDER], NO_STATE_LIMIT);
+    }
+    for rule in cases_for_this_build(0, &[Rule::NextNotAwaited, Rule::PresentNotClosed]) {
+        let name = format!("members, growth, {rule:?}");
+        assert_finds_counterexample(&name, growth_with_new_id(*rule), &[ONE_HOLDER]);
     }
 }
 
