@@ -77,18 +77,29 @@ impl NodeRecord {
             .next
             .as_ref()
             .is_some_and(|next| self.is_retired(&next.clone().into()));
-        let mut in_use = self.memberships_in_use(observation.now);
-        let is_blocked = in_use.any(|(list, _)| list.blocks_change(ours) && !self.is_retired(list));
-        if is_next_retired || is_blocked {
+        if is_next_retired {
             return ChangeProgress::Begun;
         }
-        let equivalent = self.memberships.iter().filter(|(list, _)| {
-            list.is_incomplete_form_of(ours) || ours.is_incomplete_form_of(list)
+        let equivalent = self.memberships.iter().filter(|(form, _)| {
+            if form.is_incomplete_form_of(ours) {
+                return !self.is_blocked(ours, observation.now);
+            }
+            // Two clients of one list may have seen different nodes. Only the more complete form
+            // shows that they intersect.
+            ours.is_incomplete_form_of(form)
+                && !(self.is_blocked(ours, observation.now)
+                    && self.is_blocked(form, observation.now))
         });
         equivalent
             .map(|(_, used)| used.progress)
             .max()
             .unwrap_or_default()
+    }
+
+    /// Whether clients that block `change` may hold leases at `now`.
+    fn is_blocked(&self, change: &Membership, now: u64) -> bool {
+        self.memberships_in_use(now)
+            .any(|(list, _)| list.blocks_change(change) && !self.is_retired(list))
     }
 
     /// Removes the earlier changes that retired the voter set `next`. Called when the client's own

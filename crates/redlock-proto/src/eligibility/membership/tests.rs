@@ -749,6 +749,16 @@ fn an_earlier_change_that_is_recorded_late_lifts_no_bar() {
     }
 }
 
+/// The change is done. A client of the new list has not seen `c` yet, when the last client with
+/// both lists announces the change without `e`, and exits. The bug: that form began anew, no client
+/// was left to finish it, and it refused the new list for good.
+#[test]
+fn two_clients_with_different_unseen_nodes_do_not_restart_a_change() {
+    let node = Node::new().changed(BOTH).told("2 of d e ~");
+    let node = node.told("2 of a b c > 2 of c d ~");
+    assert_eq!(node.used(NEW, 100).votes(), "both new");
+}
+
 /// The last client with both lists has not seen `c`. The bug: its form of the change stayed in the
 /// record, and refused new clients whenever `b` was down.
 #[test]
