@@ -168,10 +168,14 @@ impl NodeRecord {
         }
         self.advance_change(observation);
         // Evict closed and done changes last, because they exclude the clients of retired voter
-        // sets.
+        // sets. But do not let them crowd out the memberships in use.
+        let closed = self.memberships.values().filter(|used| used.is_closed());
+        let is_crowded = closed.count() > MEMBERSHIPS_MAX * 3 / 4;
+        let horizon = self.membership_in_use_period();
         evict_lowest_ranked(&mut self.memberships, MEMBERSHIPS_MAX, |list, used| {
             (
                 *list == observation.membership,
+                is_crowded && used.is_in_use(now, horizon),
                 used.progress,
                 used.last_announced,
             )

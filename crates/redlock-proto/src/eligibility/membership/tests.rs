@@ -759,6 +759,15 @@ fn two_clients_with_different_unseen_nodes_do_not_restart_a_change() {
     assert_eq!(node.used(NEW, 100).votes(), "both new");
 }
 
+/// The bug: closed changes filled the record, so the memberships in use evicted each other.
+#[test]
+fn many_changes_leave_room_for_the_memberships_in_use() {
+    let changes = (0..MEMBERSHIPS_MAX).map(|i| format!("2 of a b n{i} > 2 of a b n{}", i + 1));
+    let node = changes.fold(Node::new(), |node, change| node.changed(&change));
+    let node = node.told(OLD).told("2 of a b x");
+    assert!(node.progress(OLD).is_some());
+}
+
 /// The last client with both lists has not seen `c`. The bug: its form of the change stayed in the
 /// record, and refused new clients whenever `b` was down.
 #[test]
