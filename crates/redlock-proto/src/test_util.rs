@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
+pub mod maintenance;
+
 use crate::types::{Claim, KeyPrefix, Resource};
 use crate::{Quorum, QuorumSize};
 

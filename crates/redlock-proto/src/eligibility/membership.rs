@@ -186,4 +186,8 @@ impl NodeRecord {
 #[cfg(test)]
 mod client_tests;
 #[cfg(test)]
+mod history_tests;
+#[cfg(test)]
+mod released_rule;
+#[cfg(test)]
 mod tests;

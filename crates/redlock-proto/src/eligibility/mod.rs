@@ -8,7 +8,7 @@
 //! | node records | `node_record.rs`, `record_codec.rs`, `observation.rs`, `server.rs` |
 //! | restart guard | `quarantine.rs`, `intervals.rs` |
 //! | clock guard | `clock_guard.rs`, `clock_history.rs`, `clock_jumps.rs`, `clock_offsets.rs` |
-//! | memberships | `membership.rs`, `own_membership.rs`, `other_clients.rs`, `active_quorums.rs` |
+//! | memberships | `membership/`, `own_membership.rs`, `other_clients.rs`, `active_quorums.rs` |
 //! | load-balancer probe | `probe.rs` |
 
 pub(crate) mod active_quorums;

@@ -1,0 +1,343 @@
+//! Documented maintenance never stops locking: [histories](crate::maintenance) of operations drive
+//! the shipped state machine. After each operation, and with any tolerated minority down:
+//!
+//! - A new client has the votes of a quorum at once. A running client never lacks them.
+//! - No forgotten client has a quorum that is disjoint from a quorum of the list in use. A forgotten
+//!   client has a former list or a subset of it, with any quorum, and may be of version 0.1.5.
+//!
+//! The second check has these exceptions, in which only the rules for mistaken lists apply:
+//!
+//! 1. The subset had a disjoint quorum even before its list was retired.
+//! 2. A node of the retired list has lost its data since.
+//! 3. The client has missed two changes or more, and is of version 0.1.5.
+//! 4. The client has missed two changes or more, and one after the first has led to a list that
+//!    intersects the retired one. The nodes take that for a rollback.
+//!
+//! Even in the last case, a client must be refused if version 0.1.5 would refuse it.
+//!
+//! 10,000 histories: `HISTORIES=10000 cargo test --release -p redlock-proto history_tests`
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::TestCaseResult;
+
+use super::released_rule;
+use crate::fixtures::{Client, Server};
+use crate::maintenance::{Config, History, NodeList, OPERATIONS_MAX, Operation, Step, Workload};
+use crate::types::{Moment, NodeId, Ttl};
+use crate::{ChangeProgress, EligibilitySettings, NodeView, Quorum, QuorumSize};
+
+/// How many histories `make test` runs.
+const HISTORIES: u32 = 24;
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(2500);
+/// How long a step may wait. The manual promises about 30 s.
+const WAIT_MAX: Duration = Duration::from_secs(45);
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(history_count()))]
+
+    #[test]
+    fn documented_maintenance_never_stops_locking(history in histories()) {
+        check(&history)?;
+    }
+}
+
+fn history_count() -> u32 {
+    std::env::var("HISTORIES").map_or(HISTORIES, |count| count.parse().unwrap())
+}
+
+fn histories() -> impl Strategy<Value = History> {
+    let nodes = select(&[3, 1, 5][..]);
+    let workload = select(&[Workload::OnlyJobs, Workload::ServiceAndJobs][..]);
+    let operation = (select(&Operation::ALL[..]), any::<u32>());
+    let operations = prop::collection::vec(operation, 2..=OPERATIONS_MAX);
+    (nodes, workload, operations).prop_map(|(nodes, workload, operations)| {
+        let mut history = History::new(nodes, workload);
+        for (operation, choices) in operations {
+            history.append(operation, choices);
+        }
+        history
+    })
+}
+
+fn check(history: &History) -> TestCaseResult {
+    let servers = (0..history.servers).map(|id| Server::declared_new(id as u64));
+    let mut deployment = Deployment {
+        servers: Servers {
+            all: servers.collect(),
+            reachable: (0..history.servers).collect(),
+            now: Moment::default() + Duration::from_secs(100_000),
+        },
+        services: VecDeque::new(),
+        forgotten: Vec::new(),
+    };
+    for (number, step) in history.steps.iter().enumerate() {
+        let result = deployment.apply(step);
+        result.map_err(|reason| TestCaseError::fail(format!("step {number}: {reason}")))?;
+    }
+    Ok(())
+}
+
+struct Deployment {
+    servers: Servers,
+    services: VecDeque<Process>,
+    forgotten: Vec<Forgotten>,
+}
+
+#[derive(Clone)]
+struct Servers {
+    all: Vec<Server>,
+    reachable: Vec<usize>,
+    now: Moment,
+}
+
+struct Process {
+    client: Client,
+    config: Config,
+}
+
+impl Deployment {
+    fn apply(&mut self, step: &Step) -> Result<(), String> {
+        let servers = &mut self.servers;
+        servers.now = servers.now + Duration::from_millis(10);
+        match step {
+            Step::Init(_) => {}
+            Step::Stop(server) => servers.reachable.retain(|other| other != server),
+            Step::Start(server) => servers.start(*server),
+            Step::StartEmpty(server) => {
+                servers.all[*server].flush();
+                servers.start(*server);
+                self.forgotten
+                    .retain(|former| !former.whole.servers.contains(server));
+            }
+            Step::Pause(duration) => self.pause(*duration)?,
+            Step::StartService(config) => self.services.push_back(servers.connect(config)),
+            Step::StopOldestService => drop(self.services.pop_front()),
+            Step::RunJob(config) => servers.connect(config).check_quorum(servers)?,
+            Step::WaitForVotes(config) => self.wait_until(config, |process, now| {
+                process.voters(now) == config.servers()
+            })?,
+            Step::WaitForChange(config) => self.wait_until(config, |process, _| {
+                process.views().all(|(_, view)| {
+                    let change = view.record.memberships.get(&view.announced_membership);
+                    change.is_some_and(|change| change.progress == ChangeProgress::Done)
+                })
+            })?,
+            Step::Settled(list) => {
+                for reachable in list.quorums() {
+                    let mut copy = servers.copy_with(reachable);
+                    copy.connect(&list.config()).check_quorum(&copy)?;
+                }
+                let current: Vec<_> = Forgotten::all_of(list).collect();
+                self.forgotten
+                    .retain(|former| current.iter().all(|new| new.list != former.list));
+                for former in &mut self.forgotten {
+                    former.miss(list);
+                    servers.check_forgotten_client(former, list)?;
+                }
+                self.forgotten.extend(current);
+            }
+        }
+        Ok(())
+    }
+
+    fn pause(&mut self, duration: Duration) -> Result<(), String> {
+        let servers = &mut self.servers;
+        let end = servers.now + duration;
+        while servers.now < end {
+            servers.now = end.min(servers.now + OBSERVATION_INTERVAL);
+            for service in &mut self.services {
+                service.observe(servers);
+                let result = service.check_quorum(servers);
+                result.map_err(|reason| format!("a service: {reason}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn wait_until(
+        &mut self,
+        config: &Config,
+        is_over: impl Fn(&Process, Moment) -> bool,
+    ) -> Result<(), String> {
+        let limit = self.servers.now + WAIT_MAX;
+        let mut process = self.servers.connect(config);
+        while !is_over(&process, self.servers.now) {
+            if self.servers.now > limit {
+                return Err(process.describe("waits forever", &self.servers));
+            }
+            self.pause(OBSERVATION_INTERVAL)?;
+            process.observe(&mut self.servers);
+        }
+        Ok(())
+    }
+}
+
+impl Servers {
+    fn start(&mut self, server: usize) {
+        self.all[server].restart(self.now);
+        self.reachable.push(server);
+    }
+
+    /// Returns a copy for a check that must leave no trace in the history.
+    fn copy_with(&self, reachable: Vec<usize>) -> Self {
+        Self {
+            reachable,
+            ..self.clone()
+        }
+    }
+
+    fn connect(&mut self, config: &Config) -> Process {
+        let servers = config.servers();
+        let nodes = &config.nodes;
+        let mut quorum = Quorum::new(nodes.servers.len(), QuorumSize::Exactly(nodes.quorum));
+        if let Some(next) = &config.next {
+            let listed = (0..servers.len()).filter(|node| next.servers.contains(&servers[*node]));
+            let size = QuorumSize::Exactly(next.quorum);
+            quorum = quorum
+                .unwrap()
+                .with_next(listed.map(NodeId).collect(), size);
+        }
+        let settings = EligibilitySettings::usual(quorum.unwrap(), Ttl::from_millis(20_000));
+        let mut process = Process {
+            client: Client::new(settings, self.now),
+            config: config.clone(),
+        };
+        process.observe(self);
+        process
+    }
+
+    /// Checks a client with a `former` list, whichever nodes it reaches. Only the recorded changes
+    /// count as a defence, because quarantines end while no client of the `current` list runs.
+    fn check_forgotten_client(&self, former: &Forgotten, current: &NodeList) -> Result<(), String> {
+        let list = &former.list;
+        for servers in list.quorums() {
+            let reachable = NodeList { servers, ..*list };
+            if intersect(&reachable, current) {
+                continue;
+            }
+            let mut copy = self.copy_with(reachable.servers);
+            let process = copy.connect(&list.config());
+            let is_unsafe =
+                process.has_disjoint_quorum(current, |view| view.membership_refusal().is_none());
+            let is_released_unsafe = process.has_disjoint_quorum(current, |view| {
+                !released_rule::is_retired(&view.announced_membership, &view.record)
+            });
+            let is_excused = former.seems_rolled_back && is_released_unsafe;
+            if is_unsafe && !is_excused || is_released_unsafe && former.missed.len() < 2 {
+                return Err(process.describe(&format!("is admitted: {former:?}"), &copy));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn intersect(list: &NodeList, other: &NodeList) -> bool {
+    list.quorums()
+        .all(|quorum| !other.has_quorum_without(&quorum))
+}
+
+/// A list that a forgotten client may have.
+#[derive(Debug)]
+struct Forgotten {
+    list: NodeList,
+    /// The configured list of which `list` is a part.
+    whole: NodeList,
+    /// The servers after each change that the client has missed.
+    missed: Vec<Vec<usize>>,
+    seems_rolled_back: bool,
+}
+
+impl Forgotten {
+    /// The subsets of `whole`, each with every quorum size that is safe beside `whole`.
+    fn all_of(whole: &NodeList) -> impl Iterator<Item = Self> {
+        let lists = whole.subsets(1).flat_map(|servers| {
+            let quorums = servers.len() / 2 + 1..=servers.len();
+            quorums.map(move |quorum| NodeList {
+                servers: servers.clone(),
+                quorum,
+            })
+        });
+        lists
+            .filter(|list| intersect(list, whole))
+            .map(|list| Self {
+                list,
+                whole: whole.clone(),
+                missed: Vec::new(),
+                seems_rolled_back: false,
+            })
+    }
+
+    /// Notes that the other clients now use `list`.
+    fn miss(&mut self, list: &NodeList) {
+        if list.servers != *self.missed.last().unwrap_or(&self.whole.servers) {
+            self.seems_rolled_back |= !self.missed.is_empty() && intersect(&self.whole, list);
+            self.missed.push(list.servers.clone());
+        }
+    }
+}
+
+impl Process {
+    /// Whether the nodes that `admit` this client form a quorum that a quorum of `other` misses.
+    fn has_disjoint_quorum(&self, other: &NodeList, admit: impl Fn(&NodeView) -> bool) -> bool {
+        let admitting = self.views().filter(|(_, view)| admit(view));
+        let admitting = NodeList {
+            servers: admitting.map(|(server, _)| server).collect(),
+            quorum: self.config.nodes.quorum,
+        };
+        !intersect(&admitting, other)
+    }
+
+    /// Observes all nodes, and again whenever that has changed the client's membership.
+    fn observe(&mut self, servers: &mut Servers) {
+        let mut is_due = true;
+        while std::mem::take(&mut is_due) {
+            for (node, server) in self.config.servers().into_iter().enumerate() {
+                if servers.reachable.contains(&server) {
+                    let server = &mut servers.all[server];
+                    is_due |= self.client.observe(node, server, servers.now).observe_all;
+                } else {
+                    self.client.disconnect(node, servers.now);
+                }
+            }
+        }
+    }
+
+    /// The connected servers, each with its last observation.
+    fn views(&self) -> impl Iterator<Item = (usize, &NodeView)> {
+        let servers = self.config.servers();
+        let views = self.client.snapshot().connected_views();
+        views.map(move |(node, view)| (servers[node.0], view))
+    }
+
+    fn voters(&self, now: Moment) -> Vec<usize> {
+        let servers = self.config.servers().into_iter().enumerate();
+        let voting = servers.filter(|(node, _)| self.client.grant_counts(*node, now));
+        voting.map(|(_, server)| server).collect()
+    }
+
+    fn check_quorum(&self, servers: &Servers) -> Result<(), String> {
+        if self.config.is_quorum(&self.voters(servers.now)) {
+            return Ok(());
+        }
+        Err(self.describe("has no quorum", servers))
+    }
+
+    /// Describes a failure, with the verdict and the recorded changes of each connected node.
+    fn describe(&self, failure: &str, servers: &Servers) -> String {
+        let snapshot = self.client.snapshot();
+        let mut lines = vec![format!("`{}` {failure}", snapshot.membership)];
+        for (node, view) in snapshot.connected_views() {
+            let refusal = snapshot.default_grant_refusal(node, servers.now);
+            let changes: Vec<_> = (view.record.memberships.iter())
+                .filter(|(change, _)| change.next.is_some())
+                .map(|(change, used)| format!("{change}: {:?}", used.progress))
+                .collect();
+            lines.push(format!("{}: {refusal:?} {changes:?}", view.record.id));
+        }
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,22 @@
+//! The rule by which clients of version 0.1.5 read a closed change, for tests of mixed versions.
+
+use super::Membership;
+use crate::NodeRecord;
+
+/// Whether a client of version 0.1.5 with `membership` finds itself retired in `record`.
+pub(super) fn is_retired(membership: &Membership, record: &NodeRecord) -> bool {
+    record.memberships.iter().any(|(change, used)| {
+        let Some(next) = change.next.as_ref().filter(|_| used.is_closed()) else {
+            return false;
+        };
+        let ours = &membership.present;
+        let mut differing = ours.members.iter().filter(|id| !next.contains(id));
+        let uses_next = change.is_complete()
+            && ours.quorum_size >= next.quorum_size
+            && ours.has_mostly_same_nodes(next)
+            && differing.all(|id| !change.contains(id));
+        membership.intersects_set(&change.present)
+            && !uses_next
+            && !membership.reliably_intersects(next, &change.present)
+    })
+}
