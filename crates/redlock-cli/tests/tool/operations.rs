@@ -18,6 +18,7 @@ alias redis-cli=on_host"#;
 const PAGE: &str = concat!(
     include_str!("../../../../docs/nodes.md"),
     include_str!("../../../../docs/operations.md"),
+    include_str!("../../../../docs/kubernetes.yaml"),
 );
 
 /// What stands behind `begin` in the pages, up to `end`.
@@ -37,7 +38,9 @@ fn the_page_can_be_replayed() {
     let settings = format!("# Ours.\nttl = \"10s\"\nnodes = {nodes:?}\nnode_timeout = \"3s\"\n");
     scene.write("redlock.toml", settings);
     let unset = "unset REDLOCK_NODES REDLOCK_NODE_TIMEOUT";
-    let played = scene.shell(&format!("{SSH}\n{unset}\nset -ex\n{commands}"));
+    // No lock is held here. `scripts/maintenance.sh` runs the loop with holders and with its pauses.
+    let no_pauses = "sleep() { command sleep 0.02; }";
+    let played = scene.shell(&format!("{SSH}\n{no_pauses}\n{unset}\nset -ex\n{commands}"));
     for node in 0..3 {
         let asked = format!("restart-lock-{}", node + 1);
         scene.appears(&asked);
