@@ -32,6 +32,7 @@ mod leave_scenarios;
 mod liveness_oracle;
 mod locks;
 mod lost_writes;
+mod maintenance;
 mod membership;
 mod mistaken_lists;
 mod network;
