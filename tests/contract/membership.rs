@@ -1,7 +1,7 @@
 //! Membership changes while locks are held.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redlock_quorum::testing::LocalCluster;
@@ -23,6 +23,9 @@ const TTL: Duration = Duration::from_secs(6);
 /// [`TTL`], and an observation.
 const CHANGE: Duration = Duration::from_secs(13);
 const CLIENTS: usize = 8;
+/// A restarted service that gets no lock for this long is locked out. On a starved machine, each
+/// turn of another service can take a whole [`TTL`]. The simulation checks that there is no delay.
+const LOCKOUT: Duration = Duration::from_secs(180);
 
 /// What a client names, out of five nodes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -141,26 +144,25 @@ async fn a_client_that_only_looks_takes_no_lock_of_any_kind() {
 async fn a_rolling_change_of_three_nodes_to_three_others_under_load() {
     let cluster = Arc::new(servers(5));
     let stop = Arc::new(AtomicBool::new(false));
-    let count = Arc::new(AtomicUsize::new(0));
     let services: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let (lists, given) = tokio::sync::watch::channel(Lists::Old);
+            let (last_held_with, held_with) = tokio::sync::watch::channel(Lists::Old);
             let service = Service {
                 number,
                 cluster: Arc::clone(&cluster),
                 given,
                 stop: Arc::clone(&stop),
-                count: Arc::clone(&count),
+                last_held_with,
             };
-            (lists, tokio::spawn(service.run()))
+            (lists, held_with, tokio::spawn(service.run()))
         })
         .collect();
     for lists in [Lists::Both, Lists::New] {
-        for (given, _) in &services {
-            let before = count.load(Ordering::Relaxed);
+        for (given, held_with, _) in &services {
             given.send_replace(lists);
-            let goes_on = || count.load(Ordering::Relaxed) >= before + 2 * CLIENTS;
-            eventually(2 * SLACK, ("sections go on with", lists), goes_on).await;
+            let has_held = || *held_with.borrow() == lists;
+            eventually(LOCKOUT, ("the service gets the lock with", lists), has_held).await;
         }
         if lists == Lists::Both {
             let observer = client(&cluster, Lists::Both).await;
@@ -178,7 +180,7 @@ async fn a_rolling_change_of_three_nodes_to_three_others_under_load() {
     }
     stop.store(true, Ordering::Relaxed);
     let mut sections = Vec::new();
-    for (_, service) in services {
+    for (_, _, service) in services {
         sections.extend(service.await.unwrap());
     }
     check(&sections).assert_ok();
@@ -189,7 +191,7 @@ struct Service {
     cluster: Arc<LocalCluster>,
     given: tokio::sync::watch::Receiver<Lists>,
     stop: Arc<AtomicBool>,
-    count: Arc<AtomicUsize>,
+    last_held_with: tokio::sync::watch::Sender<Lists>,
 }
 
 impl Service {
@@ -202,7 +204,11 @@ impl Service {
                 let requested_at = origin();
                 let guard = match redlock.lock(KEY).max_wait(TTL).await {
                     Ok(guard) => guard,
-                    Err(LockError::Timeout { .. }) => continue,
+                    Err(error @ LockError::Timeout { .. }) => {
+                        // The votes tell a lockout from a slow machine.
+                        eprintln!("service {} {lists:?}: {error}", self.number);
+                        continue;
+                    }
                     Err(error) => panic!("{error}"),
                 };
                 let client = format!("service {} {lists:?}", self.number);
@@ -212,7 +218,7 @@ impl Service {
                 section.ended_at = Some(origin());
                 let _ = guard.release().await;
                 sections.push(section);
-                self.count.fetch_add(1, Ordering::Relaxed);
+                self.last_held_with.send_replace(lists);
             }
             redlock.shutdown().await;
         }
