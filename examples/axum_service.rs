@@ -9,13 +9,17 @@
 //! |---|---|
 //! | 200 | charged, now or by an earlier request |
 //! | 409 | another request is charging this invoice now; `Retry-After` says when to retry |
-//! | 503 | no quorum, a lost lock, or an instance that is stopping; also with `Retry-After` |
+//! | 503 | no quorum, or a lost lock; also with `Retry-After` |
 //!
 //! `GET /health` shows the nodes, and `GET /metrics` the metrics for Prometheus.
 //!
 //! Without `REDLOCK_NODES`, the example starts three local nodes, sends requests as a client, stops
 //! two of the nodes, and exits with 0 only if the responses were as above. With `REDLOCK_NODES` set
 //! to comma-separated URLs, it serves on port 8080 until Ctrl-C or SIGTERM.
+
+#[allow(unreachable_pub, reason = "the recipe is the text of the guide")]
+#[path = "recipes/server_shutdown.rs"]
+mod server_shutdown;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -33,7 +37,6 @@ use redlock_quorum::{Loss, Redlock};
 use rusqlite::{Connection, OptionalExtension as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
 /// How long a request waits for the lock. Clients that retry are better served by a quick response.
@@ -42,9 +45,6 @@ const MAX_WAIT: Duration = Duration::from_millis(100);
 /// How long the service waits for a quorum at startup: slightly longer than the quarantine of new
 /// nodes.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long requests may keep working under their locks after SIGTERM.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Buckets of the duration histograms, in seconds. They range from a local round trip to the
 /// longest wait.
@@ -77,12 +77,17 @@ async fn charge(
 ) -> Result<String, Refusal> {
     let invoice = format!("lock:invoice:{number}");
     let guard = service.redlock.lock(invoice).max_wait(MAX_WAIT).await?;
-    if !is_charged(&*service.payments.lock().await, number, guard.fence())? {
-        call_bank().await?;
-        record_payment(&*service.payments.lock().await, number, guard.fence())?;
-    }
-    guard.finish().await?;
-    Ok(format!("charged invoice {number}\n"))
+    // axum drops this handler if the client hangs up. The task owns the guard, so the lock is held
+    // until the bank has replied and the payment is recorded.
+    let task = tokio::spawn(async move {
+        if !is_charged(&*service.payments.lock().await, number, guard.fence())? {
+            call_bank().await?;
+            record_payment(&*service.payments.lock().await, number, guard.fence())?;
+        }
+        guard.finish().await?;
+        Ok(format!("charged invoice {number}\n"))
+    });
+    task.await?
 }
 
 /// Whether the invoice has been charged. A refused client retries, and another request may have
@@ -193,20 +198,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let listener = TcpListener::bind("127.0.0.1:8080").await?;
             println!("http://{}", listener.local_addr()?);
             let app = routes(Service::new(redlock.clone(), metrics)?);
-            // systemd and Kubernetes stop a service with SIGTERM.
-            let mut terminate = signal(SignalKind::terminate())?;
-            let stop = async move {
-                tokio::select! {
-                    _ = tokio::signal::ctrl_c() => {}
-                    _ = terminate.recv() => {}
-                }
-                // Requests that hold a lock finish their work. All others get status 503.
-                redlock.drain(DRAIN_TIMEOUT).await;
-            };
-            axum::serve(listener, app)
-                .with_graceful_shutdown(stop)
-                .await?;
-            Ok(())
+            Ok(server_shutdown::serve(redlock, listener, app).await?)
         }
         Err(_) => run_demo(metrics).await,
     }
@@ -300,6 +292,22 @@ mod tests {
             .await
             .into_response()
             .status()
+    }
+
+    /// The bug: a dropped handler released the lock during the call to the bank, and never recorded
+    /// the payment.
+    #[tokio::test(start_paused = true)]
+    async fn a_charge_completes_under_its_lock_when_the_client_hangs_up() -> anyhow::Result<()> {
+        let cluster = InProcessCluster::new();
+        let metrics = PrometheusBuilder::new().build_recorder().handle();
+        let service = Service::new(cluster.connect().await, metrics)?;
+        let request = tokio::time::timeout(Duration::from_millis(100), answer(&service));
+        assert!(request.await.is_err());
+        assert_eq!(answer(&service).await, StatusCode::CONFLICT);
+        let guard = service.redlock.lock("lock:invoice:42").await?;
+        let payments = service.payments.lock().await;
+        assert!(is_charged(&payments, 42, guard.fence())?);
+        Ok(())
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,137 +1,97 @@
-//! A job that every host starts at the same time, and that only one host runs.
+//! A periodic job that every replica schedules, and that only one replica runs.
 //!
 //! `cargo run -p redlock-examples --example cron_job`
 //!
-//! The host that gets the lock runs the job; the other hosts do nothing. Two points are easily
-//! overlooked:
-//!
-//! - A host whose clock is behind may start after a short job has already finished. The lock is
-//!   therefore kept for longer than the clocks differ, however short the job is.
-//! - "Another host runs the job" is not the same as "the lock's state is unknown". Without a quorum
-//!   the job does not run, and that is an error.
+//! The code to copy is in `recipes/periodic_job.rs`; docs/guide.md, "Periodic jobs" explains it.
 //!
 //! Without `REDLOCK_NODES`, the example starts three local nodes, and simulates four hosts with
 //! different clocks for two nights, with a node down in the second night. The exit code is 0 only
 //! if the job ran once per night. With `REDLOCK_NODES` set to comma-separated URLs, the example is
-//! the program that a crontab starts on each host.
+//! one replica, and schedules the job every two seconds until SIGTERM.
 
-use std::error::Error;
-use std::time::Duration;
+#![allow(unreachable_pub, reason = "the recipes are the text of the guide")]
 
+#[path = "recipes/periodic_job.rs"]
+mod periodic_job;
+#[path = "recipes/worker_shutdown.rs"]
+mod worker_shutdown;
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Result, ensure};
+use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
-use redlock_quorum::{Loss, Redlock};
+use tokio::task::JoinSet;
 
-/// The largest difference between the clocks of hosts.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
-
-/// The outcome of the job on this host.
-#[derive(Debug)]
-enum Outcome {
-    Ran,
-    /// Another host runs the job, or has just run it.
-    LeftToAnother,
-    /// The lock was lost before the job ended, so another host may have started the job meanwhile.
-    Lost(Loss),
-}
-
-/// Runs `job` unless another host runs it. After an error, no host is known to have run the job, so
-/// the caller should raise an alert.
-async fn once(
-    redlock: &Redlock,
-    name: &str,
-    job: impl Future<Output = ()>,
-) -> Result<Outcome, redlock_quorum::Error> {
-    let Some(guard) = redlock.try_lock(format!("lock:cron:{name}")).await? else {
-        return Ok(Outcome::LeftToAnother);
-    };
-    // The lease is renewed while the guard lives. If this host crashes, the lease expires with its
-    // TTL.
-    tokio::select! {
-        () = job => {}
-        loss = guard.lost() => return Ok(Outcome::Lost(loss)),
-    }
-    // Keep the lock so that late hosts find it taken, even after this process has exited. If too
-    // few nodes reply now, the lock stays taken for the rest of its TTL, which is longer.
-    let _ = guard.leave(MAX_CLOCK_SKEW).await;
-    Ok(Outcome::Ran)
-}
+const JOB: &str = "lock:report";
+const INTERVAL: Duration = Duration::from_secs(2);
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<()> {
     match std::env::var("REDLOCK_NODES") {
-        Ok(nodes) => on_this_host(&nodes).await,
+        Ok(nodes) => run_replica(&nodes).await,
         Err(_) => run_demo().await,
     }
 }
 
-async fn on_this_host(nodes: &str) -> Result<(), Box<dyn Error>> {
+async fn run_replica(nodes: &str) -> Result<()> {
     let redlock = Redlock::connect(nodes.split(',')).await?;
-    let outcome = once(&redlock, "nightly-report", async {
-        println!("the report is made");
-    })
-    .await?;
-    redlock.shutdown().await;
-    println!("{outcome:?}");
-    match outcome {
-        Outcome::Ran | Outcome::LeftToAnother => Ok(()),
-        Outcome::Lost(loss) => Err(loss.into()),
-    }
+    let schedule = periodic_job::run_every(redlock.clone(), JOB, INTERVAL, make_report);
+    let schedule = tokio::spawn(schedule);
+    worker_shutdown::drain_on_sigterm(redlock).await?;
+    Ok(schedule.await?)
+}
+
+async fn make_report(tick: Duration) -> Result<()> {
+    println!("making the report of {}", tick.as_secs());
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    println!("done");
+    Ok(())
 }
 
 /// Runs the demo: simulates four hosts for two nights.
-async fn run_demo() -> Result<(), Box<dyn Error>> {
+async fn run_demo() -> Result<()> {
     let cluster = LocalCluster::start(3)?;
     println!("Three nodes are up. Four hosts start the nightly report at 02:00 by their clocks.\n");
-    let mut runs = Vec::new();
     for night in ["first", "second"] {
         if night == "second" {
             println!("\nA node dies during the day. Two of three are enough.");
             cluster.kill(0)?;
         }
         println!("The {night} night:");
-        let mut hosts = Vec::new();
+        let tick = UNIX_EPOCH.elapsed()?;
+        let mut hosts = JoinSet::new();
         for (host, late) in [("alpha", 0), ("beta", 10), ("gamma", 500), ("delta", 1500)] {
-            let nodes = cluster.urls();
+            let redlock = Redlock::connect(cluster.urls()).await?;
             let late = Duration::from_millis(late);
-            hosts.push(tokio::spawn(async move {
-                let ran = simulate_host(host, late, &nodes).await;
-                ran.map_err(|error| error.to_string())
-            }));
+            hosts.spawn(simulate_host(redlock, host, tick, late));
         }
-        let mut ran = 0;
-        for host in hosts {
-            ran += host.await??;
-        }
-        runs.push(ran);
+        let runs = hosts.join_all().await.into_iter().sum::<Result<u32>>()?;
+        ensure!(runs == 1, "the report was made {runs} times");
     }
-    println!("\nHow often the report was made in each night: {runs:?}.");
-    if runs != [1, 1] {
-        return Err("That is NOT how it should have gone.".into());
-    }
+    println!("\nThe report was made once in each night.");
     Ok(())
 }
 
-/// Simulates one host that starts the job at 02:00 by its own clock, which is behind by `late`.
-/// Returns how often the host made the report.
+/// Simulates a host that starts the job `late`. Returns how often the host made the report.
 async fn simulate_host(
+    redlock: Redlock,
     host: &str,
+    tick: Duration,
     late: Duration,
-    nodes: &[String],
-) -> Result<u32, Box<dyn Error>> {
-    let redlock = Redlock::connect(nodes).await?;
+) -> Result<u32> {
     tokio::time::sleep(late).await;
-    let who = format!("  {host:>5}, {:>4} ms late", late.as_millis());
-    let mut made = 0;
-    let report = async {
-        println!("{who}: I make the report.");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        made += 1;
-    };
-    match once(&redlock, "nightly-report", report).await? {
-        Outcome::Ran => {}
-        Outcome::LeftToAnother => println!("{who}: another host does."),
-        Outcome::Lost(loss) => println!("{who}: {loss}."),
+    let host = format!("  {host:>5}, {:>4} ms late", late.as_millis());
+    let mut runs = 0;
+    periodic_job::run_once(&redlock, JOB, tick, || async {
+        println!("{host}: I make the report.");
+        runs += 1;
+        Ok(())
+    })
+    .await?;
+    if runs == 0 {
+        println!("{host}: another host does.");
     }
     redlock.shutdown().await;
-    Ok(made)
+    Ok(runs)
 }

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use redlock_quorum::testing::LocalCluster;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Number and interval of checks whether an example has ended: two minutes in total. The longest story takes
 /// some 20 s. A story whose nodes never vote would not end by itself.
@@ -165,29 +166,19 @@ fn the_quickstart_goes_through() {
 
 #[cfg(unix)]
 #[test]
-fn with_nodes_of_its_own_an_example_is_one_host_of_many() {
+fn a_replica_of_the_periodic_job_finishes_its_run_after_sigterm() {
     let cluster = LocalCluster::start(3).unwrap();
-    let nodes = cluster.urls().join(",");
-    for node in [0, 1] {
-        let set = cluster.command(
-            node,
-            &[
-                "SET",
-                "lock:cron:nightly-report",
-                "another",
-                "NX",
-                "PX",
-                "60000",
-            ],
-        );
-        assert_eq!(set.unwrap().text(), Some("OK"));
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut replica = example("cron_job")
+        .env("REDLOCK_NODES", cluster.urls().join(","))
+        .stdout(log.reopen().unwrap())
+        .spawn()
+        .unwrap();
+    let printed = || std::fs::read_to_string(&log).unwrap();
+    for _ in (0..POLLS).take_while(|_| printed().is_empty()) {
+        thread::sleep(POLL_INTERVAL);
     }
-    let host = || output(example("cron_job").env("REDLOCK_NODES", &nodes));
-    let late = host();
-    assert!(late.status.success());
-    assert_eq!(String::from_utf8(late.stdout).unwrap(), "LeftToAnother\n");
-    for node in [0, 1] {
-        cluster.kill(node).unwrap();
-    }
-    assert_eq!(host().status.code(), Some(1), "nobody ran it");
+    kill_process(Pid::from_child(&replica), Signal::TERM).unwrap();
+    assert!(replica.wait().unwrap().success());
+    assert!(printed().ends_with("done\n"), "{}", printed());
 }

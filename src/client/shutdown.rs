@@ -26,7 +26,8 @@ impl Redlock {
     /// still be running: other clients get them when the keys expire, after at most one TTL.
     ///
     /// The call waits for locks to be released, not for your tasks to finish. If your tasks do more
-    /// work after releasing their locks, await them too.
+    /// work after releasing their locks, await them too. A server calls `drain` only after its
+    /// requests have ended; see [the guide](crate::manual::guide#graceful-shutdown).
     ///
     /// # Cancel safety
     ///

@@ -13,24 +13,22 @@ use crate::types::FencingToken;
 /// release the lock. Nor does it keep the lock held: dropping the guard releases the lock even if
 /// handles still exist.
 ///
+/// A thread or task that writes must therefore own the guard itself; see
+/// [cancellation](crate::manual::guide#cancellation).
+///
 /// # Examples
 ///
-/// A thread cannot be interrupted, so blocking work checks the lease before each step:
+/// A task that reports on the lock for as long as it is held:
 ///
 /// ```no_run
-/// # fn write_page(page: u32) -> std::io::Result<()> { Ok(()) }
-/// # type Error = Box<dyn std::error::Error + Send + Sync>;
-/// # async fn example(guard: redlock_quorum::Guard) -> Result<(), Error> {
+/// # fn example(guard: redlock_quorum::Guard) {
 /// let lease = guard.lease();
-/// let writing = tokio::task::spawn_blocking(move || {
-///     for page in 0..100 {
-///         lease.check()?;
-///         write_page(page)?;
+/// tokio::spawn(async move {
+///     while lease.is_valid() {
+///         println!("the lock is valid for another {:?}", lease.remaining());
+///         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
 ///     }
-///     Ok::<_, Error>(())
 /// });
-/// writing.await??;
-/// # Ok(())
 /// # }
 /// ```
 #[derive(Clone)]

@@ -329,8 +329,9 @@ macro_rules! lock_methods {
             /// The body's value is returned even if fewer nodes than a quorum confirm the release;
             /// the release then continues in the background.
             ///
-            /// A thread cannot be interrupted: work in `spawn_blocking` continues after a loss,
-            /// unless it calls [`Lease::check`](crate::Lease::check) before each step.
+            /// A thread cannot be interrupted: work in `spawn_blocking` continues without the lock
+            /// when the body is dropped. Call `lock` instead, and
+            /// [move the guard into the thread](crate::manual::guide#blocking-work).
             ///
             /// If your function returns `anyhow::Error` or a boxed error, use
             /// [`run_flat`](Self::run_flat) instead. With `run_flat`, `downcast_ref` on your error

@@ -1,0 +1,138 @@
+//! Servers and workers that get SIGTERM.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use redlock_quorum::testing::{InProcessCluster, LocalCluster};
+use rustix::process::{Signal, getpid, kill_process};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::recipes::leader_loop::relay_outbox;
+use crate::recipes::server_shutdown::serve;
+use crate::recipes::worker_shutdown::drain_on_sigterm;
+use crate::{PATIENCE, connect};
+
+/// A signal reaches all tests of this process, so these tests take turns.
+static SIGNALS: Mutex<()> = Mutex::const_new(());
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+async fn request(server: SocketAddr, order: u32) -> String {
+    let mut stream = TcpStream::connect(server).await.unwrap();
+    let request = format!("GET /{order} HTTP/1.0\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+/// Sends SIGTERM, and waits until the server refuses connections.
+async fn terminate(server: SocketAddr) {
+    kill_process(getpid(), Signal::TERM).unwrap();
+    let closed = timeout(PATIENCE, async {
+        while TcpStream::connect(server).await.is_ok() {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    closed.await.expect("the listener closes");
+}
+
+/// At the signal, half of 50 requests hold or await a lock, and the others have yet to ask for one.
+/// The bug: the server drained first, so only the holders could succeed.
+#[tokio::test]
+async fn no_accepted_request_fails_during_a_shutdown() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = LocalCluster::start(3).unwrap();
+    let redlock = connect(cluster.urls()).await;
+    let (arrived, mut arrivals) = mpsc::unbounded_channel();
+    let (proceed, may_proceed) = watch::channel(false);
+    let client = redlock.clone();
+    let handler = move |Path(order): Path<u32>| async move {
+        let mut may_proceed = may_proceed;
+        arrived.send(()).unwrap();
+        if order >= 25 {
+            may_proceed.wait_for(|may| *may).await.unwrap();
+        }
+        let Ok(guard) = client.lock(format!("lock:order:{}", order % 5)).await else {
+            return "refused";
+        };
+        may_proceed.wait_for(|may| *may).await.unwrap();
+        guard.finish().await.map_or("lost", |()| "done")
+    };
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    let app = Router::new().route("/{order}", get(handler));
+    let server = tokio::spawn(serve(redlock.clone(), socket, app));
+    let mut requests = JoinSet::new();
+    for order in 0..50 {
+        requests.spawn(request(address, order));
+        arrivals.recv().await.unwrap();
+    }
+
+    terminate(address).await;
+    proceed.send(true).unwrap();
+    let responses = requests.join_all().await;
+    let done = responses.iter().filter(|it| it.ends_with("done"));
+    assert_eq!(done.count(), 50);
+    server.await.unwrap().unwrap();
+    assert!(redlock.is_draining());
+}
+
+#[tokio::test]
+async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let (locked, mut locks) = mpsc::unbounded_channel();
+    let client = redlock.clone();
+    let handler = move || async move {
+        let _guard = client.lock("lock:order").await.unwrap();
+        locked.send(()).unwrap();
+        std::future::pending::<()>().await;
+    };
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    let app = Router::new().route("/7", get(handler));
+    let server = tokio::spawn(serve(redlock, socket, app));
+    tokio::spawn(request(address, 7));
+    locks.recv().await.unwrap();
+
+    terminate(address).await;
+    tokio::time::pause();
+    let grace_period = Duration::from_secs(30);
+    let result = timeout(grace_period, server).await.unwrap().unwrap();
+    assert!(result.is_err());
+    let other = cluster.connect().await;
+    assert!(other.try_lock("lock:order").await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_leader_and_a_follower_stop_without_an_error() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = LocalCluster::start(3).unwrap();
+    let mut tasks = JoinSet::new();
+    for _ in 0..2 {
+        let redlock = connect(cluster.urls()).await;
+        tasks.spawn(drain_on_sigterm(redlock.clone()));
+        tasks.spawn(async move { relay_outbox(&redlock).await });
+    }
+    let observer = connect(cluster.urls()).await;
+    let elected = timeout(PATIENCE, async {
+        while !matches!(observer.holder("lock:outbox").await, Ok(Some(_))) {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    elected.await.unwrap();
+
+    kill_process(getpid(), Signal::TERM).unwrap();
+    for result in timeout(PATIENCE, tasks.join_all()).await.unwrap() {
+        result.unwrap();
+    }
+    assert_eq!(observer.holder("lock:outbox").await.unwrap(), None);
+}
