@@ -1,4 +1,8 @@
+--!df flags=allow-undeclared-keys
 -- Runs commands, unless a later holder has stamped one of the stamp keys.
+--
+-- The commands' keys are not declared, because only the server knows which words are keys. The
+-- first line permits that on Dragonfly.
 --
 -- KEYS: the stamp keys, and possibly one more key that only a Cluster's routing sees.
 -- ARGV: the fencing token; the stamps' expiry in milliseconds, or 0 for none; the number of stamp

@@ -58,6 +58,8 @@ const INEXACT_INTEGER_MIN: u64 = 1 << 53;
 ///   the same hash tag, as in `{cart:7}:fence` and `{cart:7}:items`. While that slot migrates,
 ///   calls fail with `TRYAGAIN` or `ASK` and change nothing. That is guaranteed only if the stamp
 ///   key has a hash tag.
+/// - The script does not declare the keys of your commands. Kvrocks therefore refuses its writes if
+///   `lua-strict-key-accessing` is on, and Dragonfly runs nothing else during a call.
 /// - A script cannot run `MULTI`, `WATCH`, `EVAL` or `SUBSCRIBE`, and blocking commands return
 ///   immediately inside a script.
 /// - Replies have their RESP2 form. An integer reply of 2^53 or more is an error, because Lua would

@@ -100,6 +100,20 @@ async fn dragonfly_works_with_the_setting() {
     works(&server, allowing(&server)).await;
 }
 
+/// The bug: the script lacked the flag that allows the undeclared keys of the user's commands.
+#[cfg(feature = "redis-rs")]
+#[tokio::test(flavor = "multi_thread")]
+async fn dragonfly_runs_fenced_commands() {
+    let server = Emulated::start(DRAGONFLY).await;
+    let redlock = allowing(&server).connect().await.unwrap();
+    let guard = redlock.lock(KEY).await.unwrap();
+    let data = redis::Client::open(&*server.url).unwrap();
+    let mut data = data.get_connection().unwrap();
+    let account = guard.fenced("fence").unwrap();
+    let balance = account.query::<i64>(&redis::Cmd::incr("balance", 10), &mut data);
+    assert_eq!(balance.unwrap(), 10);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_cloud_with_one_shard_works_with_the_setting() {
     let server = Emulated::start(REDIS_CLOUD).await;
