@@ -1,6 +1,7 @@
 //! The result of inspecting one resource on all nodes.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -60,7 +61,7 @@ pub enum LockState {
     Unknown,
 }
 
-/// The holder of a lock.
+/// The holder of a lock. It is displayed as its [`owner`](Self::owner).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     value: LockValue,
@@ -144,6 +145,12 @@ impl Holder {
     #[must_use]
     pub fn ended(&self) -> Option<WorkEnd> {
         self.value.ended_label().map(WorkEnd::new)
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.owner)
     }
 }
 

@@ -24,6 +24,15 @@ pub(crate) fn named(refused: Result<Guard, LockError>) -> (String, bool) {
     (taken.owner.clone(), taken.is_this_client)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_is_displayed_as_its_owner() {
+    let cluster = servers(1);
+    let redlock = client(&cluster).await;
+    let _guard = redlock.lock("deploy").owner("Zoë").await.unwrap();
+    let holder = redlock.holder("deploy").await.unwrap().unwrap();
+    assert_eq!(format!("{holder}|{holder:>5}"), "Zoë|  Zoë");
+}
+
 /// A reader removed the members of an application's sorted set, whose scores it took for the times of
 /// readers.
 #[tokio::test(flavor = "multi_thread")]
