@@ -35,6 +35,7 @@ mod lock_kinds;
 mod lock_loss;
 mod man;
 mod members;
+mod migrating;
 mod misleading_incidents;
 mod monitor;
 mod operations;

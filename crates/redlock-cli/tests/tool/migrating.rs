@@ -1,0 +1,93 @@
+//! The procedures of docs/migrating.md. The old client is a hand-written `SET NX` with a TTL of a
+//! minute, and `redlock run` stands in for the new one.
+
+use redlock_testing::{ClusterMode, LocalCluster};
+
+use crate::support::{Scene, assert_like, eventually};
+
+/// Shortens the quarantine.
+const SHORT: &str = "--set=ttl=6s --set=max_ttl=6s";
+
+/// Whether the old client gets the lock.
+fn old_client_locks(scene: &Scene) -> bool {
+    scene.redis(0, "SET job old NX PX 60000").text() == Some("OK")
+}
+
+fn unknown_server() -> Scene {
+    Scene::of(LocalCluster::builder().nodes(1).undeclared())
+}
+
+#[test]
+fn old_and_new_clients_block_each_other_on_one_server() {
+    let scene = unknown_server();
+    assert!(old_client_locks(&scene));
+    let doctor = || scene.run(&format!("doctor --sample=0s {SHORT}")).stdout;
+    assert_like(&doctor(), "…in quarantine for…");
+    assert_ne!(scene.run(&format!("init --yes {SHORT}")).code, 0);
+    eventually("the quarantine ends", || {
+        !doctor().contains("in quarantine for")
+    });
+    scene
+        .run("run --ttl=60s job -- true")
+        .tells(78, "…max_ttl…");
+
+    let new_client = format!("run {SHORT} --no-wait job");
+    scene.run(&format!("{new_client} -- true")).ends(75);
+    scene.delete("job", &[0]);
+    let holder = scene.holder(&new_client, "ready");
+    assert!(!old_client_locks(&scene));
+    scene.create("go");
+    holder.finish().ends(0);
+    assert!(old_client_locks(&scene));
+}
+
+#[test]
+fn an_evicting_cache_needs_the_setting_or_another_policy() {
+    let scene = Scene::new(1);
+    scene.all("CONFIG SET maxmemory 1gb");
+    scene.all("CONFIG SET maxmemory-policy volatile-lru");
+    assert_like(&scene.run("doctor --sample=0s").stdout, "…may evict locks…");
+    let refused = scene.run("run --no-wait job -- true");
+    assert_like(&refused.stderr, "…may evict locks…");
+    scene
+        .run("run --set=dangerous_allow_eviction=true job -- true")
+        .ends(0);
+    scene.all("CONFIG SET maxmemory-policy noeviction");
+    scene.run("run job -- true").ends(0);
+}
+
+#[test]
+fn on_a_cluster_only_both_locks_exclude_old_and_new_clients() {
+    let cluster = LocalCluster::builder().nodes(1);
+    let scene = Scene::of(cluster.cluster_mode(ClusterMode::Alone));
+    assert!(old_client_locks(&scene));
+    // Our lock alone does not wait for the old client. The second lock does.
+    let both = scene.holder("run job", "ready");
+    assert!(!old_client_locks(&scene));
+    scene.delete("job", &[0]);
+    assert!(old_client_locks(&scene));
+
+    // With both locks, the instance excludes those of the previous and of the next deploy.
+    assert!(!old_client_locks(&scene));
+    scene.run("run --no-wait job -- true").ends(75);
+    scene.create("go");
+    both.finish().ends(0);
+}
+
+#[test]
+fn the_variables_for_tests_avoid_the_default_quarantine_of_a_new_or_flushed_server() {
+    let page = include_str!("../../../../docs/migrating.md");
+    for variables in [
+        "REDLOCK_DANGEROUS_NO_LOCKS_ON_NEW_NODES=true",
+        "REDLOCK_TTL=2s REDLOCK_MAX_TTL=2s",
+    ] {
+        assert!(page.contains(&format!("`{variables}`")));
+        let scene = unknown_server();
+        // The scene's generous timeout does not fit into a TTL of 2 s.
+        let case =
+            format!("{variables} redlock run --set=node_timeout=900ms --wait=18s job -- true");
+        scene.shell(&case).finish().ends(0);
+        scene.all("FLUSHALL");
+        scene.shell(&case).finish().ends(0);
+    }
+}
