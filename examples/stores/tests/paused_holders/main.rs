@@ -1,7 +1,10 @@
 //! A stale holder and the current holder each make a read-modify-write. The tests pause both before
 //! each request, in every order, and check that no accepted update is lost.
 //!
-//! `scripts/stores.sh` runs the tests, with a PostgreSQL server in `POSTGRES`.
+//! `scripts/stores.sh` runs the tests, with a PostgreSQL server in `POSTGRES`, and the socket of a
+//! MariaDB server in `MARIADB`.
+
+mod mariadb;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -108,9 +111,7 @@ async fn stored_balance(database: &Client) -> i64 {
 
 #[tokio::test]
 async fn postgres_loses_no_update_if_reads_stamp() {
-    let server = std::env::var("POSTGRES").expect("scripts/stores.sh sets POSTGRES");
-    let (database, connection) = tokio_postgres::connect(&server, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let database = connect_postgres("orders").await;
     database.batch_execute(postgres::TABLE).await.unwrap();
     let guards = stale_and_current().await;
     let mut lost_by_control = Vec::new();
@@ -125,10 +126,59 @@ async fn postgres_loses_no_update_if_reads_stamp() {
     assert!(lost_by_control.contains(&vec![STALE, CURRENT, STALE, CURRENT]));
 }
 
+/// The SQL statements under a heading of the page.
+fn statements<const N: usize>(heading: &str) -> [&'static str; N] {
+    let page = include_str!("../../../../docs/fencing.md");
+    let section = page.split("\n### ").find(|it| it.starts_with(heading));
+    let blocks = section.unwrap().split("\n```");
+    let statements: Vec<_> = blocks.filter_map(|it| it.strip_prefix("sql\n")).collect();
+    statements.try_into().unwrap()
+}
+
 #[test]
 fn the_page_has_the_tested_statements() {
-    let page = include_str!("../../../docs/fencing.md");
-    assert!(page.contains(postgres::READ) && page.contains(postgres::WRITE));
+    let [read, write, _, _] = statements("PostgreSQL");
+    assert_eq!([read, write], [postgres::READ, postgres::WRITE]);
+}
+
+/// Connects to PostgreSQL. Each test has its table in a schema of its own.
+async fn connect_postgres(schema: &str) -> Client {
+    let server = std::env::var("POSTGRES").expect("scripts/stores.sh sets POSTGRES");
+    let (database, connection) = tokio_postgres::connect(&server, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let setup = format!("CREATE SCHEMA IF NOT EXISTS {schema}; SET search_path = {schema}");
+    database.batch_execute(&setup).await.unwrap();
+    database
+}
+
+#[tokio::test]
+async fn postgres_refuses_a_stale_upsert_and_a_stale_single_write() {
+    let [_, _, upsert, write] = statements("PostgreSQL");
+    let database = connect_postgres("variants").await;
+    database.batch_execute(postgres::TABLE).await.unwrap();
+    for (fence, rows) in [(2_i64, 1), (1, 0), (3, 1), (2, 0), (3, 1)] {
+        let read = database.query(upsert, &[&fence, &7_i64]).await;
+        assert_eq!(read.unwrap().len(), rows);
+    }
+    for (fence, rows) in [(2_i64, 0), (4, 1), (3, 0), (4, 1)] {
+        let written = database.execute(write, &[&fence, &7_i64, &90_i64]).await;
+        assert_eq!(written.unwrap(), rows);
+    }
+}
+
+#[tokio::test]
+async fn postgres_accepts_the_current_holder_after_a_serialization_error() {
+    let stale = connect_postgres("isolation").await;
+    let current = connect_postgres("isolation").await;
+    let setup = format!("{}; INSERT INTO account VALUES (7, 100)", postgres::TABLE);
+    stale.batch_execute(&setup).await.unwrap();
+    let begin = "ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM account";
+    current.batch_execute(begin).await.unwrap();
+    postgres::read_balance(&stale, 1, 7).await.unwrap();
+    let refused = current.query(postgres::READ, &[&2_i64, &7_i64]).await;
+    assert_eq!(refused.unwrap_err().code().unwrap().code(), "40001");
+    current.batch_execute(begin).await.unwrap();
+    assert_eq!(postgres::read_balance(&current, 2, 7).await.unwrap(), 100);
 }
 
 /// How long a request to the object store waits before it takes effect.
