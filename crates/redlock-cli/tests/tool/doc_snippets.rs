@@ -1,6 +1,9 @@
 //! The configuration snippets for other programs in `docs/`, parsed as those programs parse them.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
+
+use redlock_testing::Data;
 
 use crate::support::{Ended, Scene, assert_like, shell};
 
@@ -95,6 +98,32 @@ fn cron_finds_program_and_settings() {
     {
         play(&scene, line).quietly(0);
     }
+}
+
+/// Two of three durable nodes are down for two seconds as the job ends, while a second host waits.
+/// The bug: the lock expired after its TTL, and the second host ran the job again.
+#[test]
+fn a_cron_job_runs_once_if_the_quorum_is_away_when_it_ends() {
+    let scene = Scene::new(3);
+    write_settings(&scene);
+    let job = "echo ran >>runs; for _ in $(seq 600); do [ -e go ] || sleep 0.1; done";
+    scene.write("job", job);
+    let crontabs = examples("crontab").concat();
+    let line = crontabs.lines().find(|line| line.contains("job:minutely"));
+    let line = line.unwrap().replace("/usr/local/bin/minutely", "sh job");
+    thread::scope(|scope| {
+        for _host in 0..2 {
+            scope.spawn(|| {
+                play(&scene, &line).ends(0);
+            });
+            scene.appears("runs");
+        }
+        scene.kill(&[1, 2]);
+        scene.create("go");
+        thread::sleep(Duration::from_secs(2));
+        scene.restart(&[1, 2], Data::Kept);
+    });
+    assert_eq!(scene.read("runs"), "ran\n");
 }
 
 /// The bug: a `redlock doctor` that could not start left a fresh, empty file, and no alert fired.

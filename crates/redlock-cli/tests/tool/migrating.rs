@@ -76,7 +76,7 @@ fn on_a_cluster_only_both_locks_exclude_old_and_new_clients() {
 
 #[test]
 fn the_variables_for_tests_avoid_the_default_quarantine_of_a_new_or_flushed_server() {
-    let page = include_str!("../../../../docs/migrating.md");
+    let page = include_str!("../../../../docs/testing.md");
     for variables in [
         "REDLOCK_DANGEROUS_NO_LOCKS_ON_NEW_NODES=true",
         "REDLOCK_TTL=2s REDLOCK_MAX_TTL=2s",
