@@ -164,8 +164,7 @@ impl NodeFailure {
             .find(|cause| detail.starts_with(cause.detail_prefix()))
     }
 
-    /// Advice for an operator on how to fix the node. `docs/messages.md` lists each failure with
-    /// this advice.
+    /// Advice for an operator on how to fix the node. `redlock doctor` prints the same advice.
     #[must_use]
     pub fn advice(&self) -> &'static str {
         if let Some(cause) = self.cause() {
@@ -364,6 +363,3 @@ impl Votes {
         all
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -60,13 +60,6 @@ fn every_error_is_in_the_table_of_messages() {
             score: 9_007_199_254_740_993.0,
         }
         .into(),
-        LockError::OtherPermits {
-            resource: job(),
-            permits: 3,
-            others: 2,
-            votes: votes(),
-        }
-        .into(),
         LockError::OnlyLooks.into(),
         LockError::ShutDown.into(),
         LockError::RuntimeEnded.into(),

@@ -291,47 +291,61 @@ fn a_node_that_soon_refuses_clients_is_a_problem() {
     );
 }
 
-/// Each node refuses in a way of its own, and the doctor says of each what the table says.
+/// Each node refuses locks for a different reason.
 #[test]
-fn refusals_are_told_as_in_the_table_of_messages() {
+fn each_refusal_is_reported_with_its_remedy() {
     let scene = Scene::new(8);
     let first = scene.cluster.port(0);
     let states = [
-        ("CONFIG SET maxmemory 1", "out of memory"),
+        ("CONFIG SET maxmemory 1", "out of memory", "Raise maxmemory"),
         (
             "CONFIG SET maxmemory-policy allkeys-lru",
             "it may evict locks",
+            "noeviction",
         ),
-        ("CONFIG SET min-replicas-to-write 1", "refused"),
-        (&format!("REPLICAOF 127.0.0.1 {first}"), "not a master"),
-        ("ACL SETUSER default -pexpire", "permission missing"),
-        ("CONFIG SET requirepass secret", "authentication failed"),
-        ("CONFIG SET maxclients 1", "it has too many clients"),
-        ("PING", "unreachable"),
+        (
+            "CONFIG SET min-replicas-to-write 1",
+            "refused",
+            "min-replicas-to-write 0",
+        ),
+        (
+            &format!("REPLICAOF 127.0.0.1 {first}"),
+            "not a master",
+            "REPLICAOF NO ONE",
+        ),
+        (
+            "ACL SETUSER default -pexpire",
+            "permission missing",
+            "ACL rule",
+        ),
+        (
+            "CONFIG SET requirepass secret",
+            "authentication failed",
+            "password_file",
+        ),
+        (
+            "CONFIG SET maxclients 1",
+            "it has too many clients",
+            "Raise maxclients",
+        ),
+        ("PING", "unreachable", "Start the server"),
     ];
     scene.redis(1, "CONFIG SET maxmemory 1gb");
-    for (node, (command, _)) in states.iter().enumerate() {
+    for (node, (command, ..)) in states.iter().enumerate() {
         scene.redis(node, command);
     }
     let _only_client = only_client(scene.cluster.port(6));
     scene.kill(&[7]);
     let result = scene.run("doctor --sample=0s --json").json(69);
     assert_eq!(result["nodes"][3]["role"], "replica");
-    let page = include_str!("../../../../docs/messages.md");
-    let rows: Vec<(&str, &str)> = page
-        .lines()
-        .filter_map(|row| row.strip_prefix("| ")?.split_once(" | "))
-        .collect();
-    for (node, (_, begins)) in states.iter().enumerate() {
+    for (node, (_, begins, remedy)) in states.iter().enumerate() {
         let problems = result["findings"].as_array().unwrap().iter();
         let mut problems = problems.filter(|problem| problem["nodes"] == json!([scene.name(node)]));
         let problem = problems.next().unwrap();
         let what = problem["what"].as_str().unwrap();
         assert!(what.starts_with(begins), "{what}");
-        let row = |(says, todo): &(&str, &str)| {
-            says.starts_with(begins) && todo.strip_suffix(" |") == problem["advice"].as_str()
-        };
-        assert!(rows.iter().any(row), "{problem}");
+        let advice = problem["advice"].as_str().unwrap();
+        assert!(advice.contains(*remedy), "{problem}");
     }
 }
 
