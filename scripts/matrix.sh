@@ -34,6 +34,8 @@ main() {
     # With a test, so that the tool gets the same features and is not compiled twice.
     # shellcheck disable=SC2086 # several arguments
     "${CARGO:-cargo}" build --quiet $TESTED --bin redlock --test contract
+    commit=$(git rev-parse --short=8 HEAD)
+    git diff --quiet HEAD -- . ':!docs' || commit="$commit, modified"
     failed=
     for name in "$@"; do
         REDIS_SERVER=$(sh scripts/servers.sh --path "$name")
@@ -49,7 +51,7 @@ main() {
                 chaos=$(chaos)
                 ;;
         esac
-        row="| $version | $tests | $chaos |"
+        row="| $version | $tests | $chaos | $commit |"
         say "$row"
         case $row in *\*\**) failed="$failed $name" ;; esac
         write
@@ -112,7 +114,7 @@ chaos() {
 # Replaces the row of the same minor version with the new row, and writes the table between its two marks in the document.
 write() {
     { grep -vF "| ${version%.*}." "$logs/rows" || true; echo "$row"; } | sort -V -o "$logs/rows"
-    { printf '| server | tests | chaos |\n|---|---|---|\n' && cat "$logs/rows"; } >"$logs/table"
+    { printf '| server | tests | chaos | commit |\n|---|---|---|---|\n' && cat "$logs/rows"; } >"$logs/table"
     sed -e "/^<!-- begin: make matrix -->/r $logs/table" \
         -e '/^<!-- begin: make matrix -->/,/^<!-- end: make matrix -->/ { /^|/ d }' "$document" >"$logs/document"
     cp "$logs/document" "$document"
