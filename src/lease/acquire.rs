@@ -77,7 +77,7 @@ pub(crate) async fn try_once(
     let lease = attempt(coordinator, request, how).await?;
     if is_token_lock {
         // This process does not track a token lock, but slow nodes must still get its key.
-        let late_replies = std::mem::take(&mut lease.lock_state().late_replies);
+        let late_replies = std::mem::take(&mut lease.lock_inner().late_replies);
         coordinator.nodes.detach_replies(late_replies);
     } else {
         renewer::register_lease(&lease, request.keep)?;

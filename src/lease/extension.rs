@@ -19,7 +19,7 @@ impl SharedLease {
         self.coordinator.nodes.ensure_ready().await;
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
-        let ttl = self.lock_state().state.cap_ttl(ttl, nodes.now());
+        let ttl = self.lock_inner().state.cap_ttl(ttl, nodes.now());
         let (sent_at, deadline) =
             self.update_state(|hold, now| (now, hold.begin_extension(ttl, now)));
         let deadline = deadline.ok_or_else(|| already_ended_error(nodes, claim))?;
@@ -60,9 +60,9 @@ impl SharedLease {
         let key = self.claim().first_resource().clone();
         // Change the claim under the lease's mutex, so that the lease cannot end at the same time.
         // Its releases differ for a writer and a reader.
-        let state = self.lock_state();
+        let inner = self.lock_inner();
         let _ = self.downgraded.set(Claim::Shared { key: key.clone() });
-        drop(state);
+        drop(inner);
         // Send an extension to make the nodes convert the key. Its TTL is the remaining validity,
         // so the deadline stays the same. If a node granted the lock too late to be counted, the
         // extension also gives it another chance to count.

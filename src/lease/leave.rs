@@ -33,7 +33,7 @@ impl SharedLease {
         let (now, deadline) = self
             .now_and_deadline()
             .ok_or_else(|| already_ended_error(nodes, claim))?;
-        let expiry = self.lock_state().state.held_since() + at_least;
+        let expiry = self.lock_inner().state.held_since() + at_least;
         if expiry <= now {
             return match self.release().await {
                 Ok(Released::AlreadyExpired) => Err(already_ended_error(nodes, claim)),
@@ -42,7 +42,7 @@ impl SharedLease {
             };
         }
         let rest = Ttl::from_duration(now.until(expiry));
-        self.lock_state().state.begin_extension(rest, now);
+        self.lock_inner().state.begin_extension(rest, now);
         if !self.end_by_holder() {
             return Err(already_ended_error(nodes, claim));
         }

@@ -94,7 +94,7 @@ impl SharedLease {
         let quorum = nodes.settings.quorum;
         let drift = nodes.settings.values.drift;
         let (jumps, jumps_version) = nodes.tracker.clock_jumps();
-        let state = LeaseInner {
+        let inner = LeaseInner {
             state: LeaseState::new(quorum, drift, jumps, terms, fence, nodes.now()),
             jumps_version,
             late_replies: Vec::new(),
@@ -109,7 +109,7 @@ impl SharedLease {
             downgraded: OnceLock::new(),
             token,
             ttl: terms.ttl,
-            inner: Mutex::new(state),
+            inner: Mutex::new(inner),
             ended: OnceLock::new(),
         })
     }
@@ -119,17 +119,17 @@ impl SharedLease {
     pub(super) fn handle_won(&self, keep: HoldOptions) -> Moment {
         self.coordinator.nodes.counters.record_lease_start();
         let now = self.coordinator.nodes.now();
-        let mut state = self.lock_state();
+        let mut inner = self.lock_inner();
         let renewal = keep.keep_alive.then(|| {
             RenewalState::new(
                 self.ttl,
-                state.state.sent_at(),
+                inner.state.sent_at(),
                 stagger_fraction(self.number),
             )
         });
-        state.state.start_holding(renewal, keep.max_hold, now);
-        state.check_at = state.next_check(now).min(now + FIRST_CHECK_DELAY);
-        state.check_at
+        inner.state.start_holding(renewal, keep.max_hold, now);
+        inner.check_at = inner.next_check(now).min(now + FIRST_CHECK_DELAY);
+        inner.check_at
     }
 
     /// Returns the current claim. A downgrade can change it between two calls, so call this once
@@ -143,7 +143,7 @@ impl SharedLease {
     }
 
     pub(crate) fn fencing_token(&self) -> FencingToken {
-        FencingToken::new(self.lock_state().state.fence().unwrap_or(0))
+        FencingToken::new(self.lock_inner().state.fence().unwrap_or(0))
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -153,12 +153,12 @@ impl SharedLease {
     /// Returns the current time, and the deadline until which the lock is exclusively ours. `None`
     /// once the lease has ended.
     pub(crate) fn now_and_deadline(&self) -> Option<(Moment, Moment)> {
-        let state = self.lock_state();
+        let inner = self.lock_inner();
         // Read the clock under the mutex. Otherwise a renewal could be sent and counted while we
         // wait for the mutex. `now` would then precede that renewal, and its grants would not count
         // at `now`.
         let now = self.coordinator.nodes.now();
-        Some((now, state.state.deadline(now)?))
+        Some((now, inner.state.deadline(now)?))
     }
 
     /// Time left until the deadline; zero once the lease has ended.
@@ -170,10 +170,10 @@ impl SharedLease {
     /// Returns why the lease was lost; `None` while it is held or if it was released. The first
     /// call after the deadline ends the lease.
     pub(crate) fn loss(&self) -> Option<Loss> {
-        if self.check_held(self.lock_state()).is_some() {
+        if self.check_held(self.lock_inner()).is_some() {
             return None;
         }
-        self.lock_state().loss.as_deref().cloned()
+        self.lock_inner().loss.as_deref().cloned()
     }
 
     /// Returns a token that is cancelled when the lease ends for any reason.
@@ -214,7 +214,7 @@ impl SharedLease {
 
     /// Locks the lease's state, and passes it the latest clock jumps. This is the only access to
     /// the state, so no deadline is computed without a jump that the client has already noticed.
-    pub(super) fn lock_state(&self) -> MutexGuard<'_, LeaseInner> {
+    pub(super) fn lock_inner(&self) -> MutexGuard<'_, LeaseInner> {
         let mut inner = self.inner.lock();
         inner.update_clock_jumps(self.tracker());
         inner
@@ -235,19 +235,19 @@ impl SharedLease {
         sent_at: Moment,
     ) -> NodeSet {
         let schedule = &self.coordinator.schedule;
-        let mut state = self.lock_state();
+        let mut inner = self.lock_inner();
         let now = self.coordinator.nodes.now();
-        state.handle_late_replies(self.tracker(), now);
-        let Some(mut state) = self.check_held(state) else {
+        inner.handle_late_replies(self.tracker(), now);
+        let Some(mut inner) = self.check_held(inner) else {
             return NodeSet::EMPTY;
         };
-        if state.state.is_renewal_overdue(now) {
+        if inner.state.is_renewal_overdue(now) {
             schedule.is_any_late.store(true, Ordering::Relaxed);
         }
-        let asked = state.state.nodes_to_renew(live, sent_at);
-        state.check_at = state.next_check(now);
-        let scheduled = schedule.add(state.check_at, self.number, Arc::clone(self));
-        drop(state);
+        let asked = inner.state.nodes_to_renew(live, sent_at);
+        inner.check_at = inner.next_check(now);
+        let scheduled = schedule.add(inner.check_at, self.number, Arc::clone(self));
+        drop(inner);
         let Err(closed) = scheduled else {
             return asked;
         };
@@ -257,7 +257,7 @@ impl SharedLease {
 
     /// Whether the renewal of this lease is long overdue.
     pub(super) fn is_renewal_overdue(&self, now: Moment) -> bool {
-        self.lock_state().state.is_renewal_overdue(now)
+        self.lock_inner().state.is_renewal_overdue(now)
     }
 
     /// Returns the subset of the `live` nodes on which the watchdog renews this lease while the
@@ -269,7 +269,7 @@ impl SharedLease {
     /// Returns the TTL for a renewal that is sent now, capped by `max_hold`.
     pub(super) fn renewal_ttl(&self) -> Ttl {
         let now = self.coordinator.nodes.now();
-        self.lock_state().state.cap_ttl(self.ttl, now)
+        self.lock_inner().state.cap_ttl(self.ttl, now)
     }
 
     /// Handles the reply of `node` to a renewal. Returns the nodes that have lost our key and on
@@ -304,17 +304,17 @@ impl SharedLease {
     /// Applies an event, such as a node's reply or a call by the holder, to the lease state. Then
     /// ends the lease if it is lost, and otherwise reschedules its next check.
     pub(super) fn update_state<T>(&self, handle: impl FnOnce(&mut LeaseState, Moment) -> T) -> T {
-        let mut state = self.lock_state();
+        let mut inner = self.lock_inner();
         // Read the clock under the mutex. With an earlier reading, a reply that had to wait for the
         // mutex could extend a lease that other threads have already seen end.
         let now = self.coordinator.nodes.now();
         // Handle the replies to the acquire request first, because they precede this event.
-        state.handle_late_replies(self.tracker(), now);
-        let handled = handle(&mut state.state, now);
-        if let Some(mut state) = self.check_held(state) {
+        inner.handle_late_replies(self.tracker(), now);
+        let handled = handle(&mut inner.state, now);
+        if let Some(mut inner) = self.check_held(inner) {
             let schedule = &self.coordinator.schedule;
-            state.check_at =
-                schedule.reschedule(state.check_at, state.next_check(now), self.number);
+            inner.check_at =
+                schedule.reschedule(inner.check_at, inner.next_check(now), self.number);
         }
         handled
     }
@@ -362,7 +362,7 @@ impl SharedLease {
     /// the runtime has left in place for this holder.
     pub(crate) fn handle_guard_dropped(&self) {
         self.end(EndReason::Released);
-        let needs_release = self.lock_state().state.handle_guard_dropped();
+        let needs_release = self.lock_inner().state.handle_guard_dropped();
         if needs_release {
             self.release_and_wake(EndReason::RuntimeEnded);
         }
@@ -382,22 +382,22 @@ impl SharedLease {
     /// which differs from `reason` if the lease turns out to be lost. `None` if the lease had
     /// already ended.
     fn end_locally(&self, reason: EndReason) -> Option<EndReason> {
-        let mut state = self.lock_state();
-        let end = state.state.end(reason, self.coordinator.nodes.now())?;
-        self.publish_end(state, end);
+        let mut inner = self.lock_inner();
+        let end = inner.state.end(reason, self.coordinator.nodes.now())?;
+        self.publish_end(inner, end);
         Some(end)
     }
 
-    /// Returns `state` if the lease is still held. If the lease turns out to be lost, ends it and
+    /// Returns `inner` if the lease is still held. If the lease turns out to be lost, ends it and
     /// releases its keys.
     fn check_held<'a>(
         &self,
-        mut state: MutexGuard<'a, LeaseInner>,
+        mut inner: MutexGuard<'a, LeaseInner>,
     ) -> Option<MutexGuard<'a, LeaseInner>> {
-        let Some(end) = state.state.poll_end(self.coordinator.nodes.now()) else {
-            return state.state.is_held().then_some(state);
+        let Some(end) = inner.state.poll_end(self.coordinator.nodes.now()) else {
+            return inner.state.is_held().then_some(inner);
         };
-        self.publish_end(state, end);
+        self.publish_end(inner, end);
         self.release_and_wake(end);
         None
     }
@@ -405,23 +405,23 @@ impl SharedLease {
     /// Publishes the end of the lease within this process: to the log, the counters, the renewer's
     /// schedule and the cancellation token. On the watchdog thread, logging and counting are
     /// delegated to the client's runtime.
-    fn publish_end(&self, mut state: MutexGuard<'_, LeaseInner>, end: EndReason) {
+    fn publish_end(&self, mut inner: MutexGuard<'_, LeaseInner>, end: EndReason) {
         let coordinator = &*self.coordinator;
         let now = coordinator.nodes.now();
         let claim = self.claim();
-        let held = state.state.held_since().until(now);
-        let loss = build_loss(coordinator, claim, &state.state, end, state.check_at);
-        state.loss = loss.clone().map(Box::new);
+        let held = inner.state.held_since().until(now);
+        let loss = build_loss(coordinator, claim, &inner.state, end, inner.check_at);
+        inner.loss = loss.clone().map(Box::new);
         let counts = &coordinator.nodes.counters;
         if !is_thread_muted() {
             counts.record_lease_end(loss.as_ref(), held);
         }
         coordinator
             .schedule
-            .remove(state.check_at, self.number, now);
-        state.withdraw_unsent_acquires(self.tracker(), now);
+            .remove(inner.check_at, self.number, now);
+        inner.withdraw_unsent_acquires(self.tracker(), now);
         // Unlock first, because loggers and wakers run foreign code that may block.
-        drop(state);
+        drop(inner);
         if is_thread_muted() {
             let counts = Arc::clone(counts);
             let claim = claim.clone();
@@ -448,7 +448,7 @@ impl SharedLease {
         };
         tracing::warn!(resource = self.claim().name(), %loss, "lease lost");
         nodes.counters.record_lost_before_release(&loss);
-        self.lock_state().loss = Some(Box::new(loss));
+        self.lock_inner().loss = Some(Box::new(loss));
     }
 
     /// Releases the keys of a lease that has ended, and wakes the next waiters. The releases
@@ -474,10 +474,10 @@ impl SharedLease {
     /// keys in `notified`. Does nothing if the lock was won or the attempt has already ended.
     pub(super) fn roll_back(&self, notified: KeySet) {
         let Coordinator { nodes, queues, .. } = &*self.coordinator;
-        let mut state = self.lock_state();
-        if state.state.is_attempt_in_progress() {
-            state.withdraw_unsent_acquires(self.tracker(), nodes.now());
-            drop(state);
+        let mut inner = self.lock_inner();
+        if inner.state.is_attempt_in_progress() {
+            inner.withdraw_unsent_acquires(self.tracker(), nodes.now());
+            drop(inner);
             let notifying = queues.notify_targets(&self.claim, notified);
             self.release_keys(&self.token, &notifying, KeySet::EMPTY);
         }
@@ -491,9 +491,9 @@ impl SharedLease {
         handed_over: KeySet,
     ) -> Fanout<PendingReply<DeleteReply>> {
         let nodes = &self.coordinator.nodes;
-        let mut state = self.lock_state();
-        let unreleased = state.unreleased.take();
-        let hold = &mut state.state;
+        let mut inner = self.lock_inner();
+        let unreleased = inner.unreleased.take();
+        let hold = &mut inner.state;
         let ttl = hold.longest_ttl();
         let expires = nodes.now() + ttl.as_duration();
         let fanout = send_releases(nodes, handed_over, |node| {
@@ -507,7 +507,7 @@ impl SharedLease {
             })
         });
         // Unlock first, because this may wake a drain, and wakers run foreign code.
-        drop(state);
+        drop(inner);
         drop(unreleased);
         fanout
     }

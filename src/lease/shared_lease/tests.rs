@@ -28,11 +28,11 @@ pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<S
     let terms = nodes.settings.lease_terms(ttl, None).unwrap();
     let token = Token::new("me", nodes.env.random());
     let lease = SharedLease::new(coordinator, &claim, token, terms, FenceProposal::Off);
-    let mut state = lease.lock_state();
-    let hold = &mut state.state;
+    let mut inner = lease.lock_inner();
+    let hold = &mut inner.state;
     hold.handle_queued(NodeId(0), Epoch::FIRST);
     hold.handle_acquire_reply(NodeId(0), Vote::Granted, RaiseOutcome::NoToken, nodes.now());
     assert_eq!(hold.next_step(nodes.now()), AttemptStep::Held);
-    drop(state);
+    drop(inner);
     lease
 }
