@@ -20,7 +20,7 @@ export RUST_TEST_THREADS ?= 10
 MAX_CRATES := 60
 
 .PHONY: help setup tool demo quick test current-server peers check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model mutants \
-	schedules sim sim-bugs fuzz bench compare counts docker-image docker-up docker-down docker-test shop shop-mistakes platforms image image-test
+	schedules sim histories sim-bugs fuzz bench compare counts docker-image docker-up docker-down docker-test shop shop-mistakes platforms image image-test
 .DEFAULT_GOAL := help
 
 help: ## list these targets
@@ -152,6 +152,10 @@ sim: ## simulate SEEDS (1000) runs of clients, nodes and faults; SEED=7 prints t
 	$(SIM) $(if $(SEED),SIM_SEED=$(SEED),SIM_SEEDS=$(SEEDS)) $(if $(BUG),sh scripts/planted.sh) $(CARGO) test --profile sim --locked -p redlock-quorum --lib \
 		simulation::tests::nothing_goes_wrong -- --nocapture
 
+histories: ## check histories of documented maintenance: 10,000 on the state machine, and SEEDS (1000) in the simulation
+	HISTORIES=10000 $(CARGO) test --release --locked -p redlock-proto --lib history_tests
+	SIM_SEEDS=$(SEEDS) $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::maintenance -- --nocapture
+
 LIMIT ?= 10000
 sim-bugs: ## check that the simulation finds each planted bug within LIMIT (10000) seeds
 	SIM_BUGS=$(LIMIT) sh scripts/planted.sh $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::tests::planted -- --nocapture
@@ -202,8 +206,8 @@ BUILD_SHOP := $(CARGO) build --quiet --locked --workspace --all-features --bin r
 shop: setup ## test the example service in containers, beside docker nodes; MISTAKE=ignores-token plants a mistake
 	@$(BUILD_SHOP) && REPORT=$(TARGET)/shop sh scripts/shop.sh compose $(SHOP)
 
-shop-mistakes: setup ## see that `redlock chaos` finds the example service's four mistakes with SEEDS (10) seeds; two minutes a seed
-	@$(BUILD_SHOP) && SEEDS=$(if $(filter file,$(origin SEEDS)),10,$(SEEDS)) sh scripts/shop.sh mistakes $(SHOP)
+shop-mistakes: setup ## check that `redlock chaos` finds the example service's ten mistakes with SEEDS (5) seeds; five minutes per seed
+	@$(BUILD_SHOP) && SEEDS=$(if $(filter file,$(origin SEEDS)),5,$(SEEDS)) sh scripts/shop.sh mistakes $(SHOP)
 
 docker-down: ## remove the docker nodes and their data
 	@sh docker/nodes.sh down

@@ -17,7 +17,9 @@ parts() {
 alerts       1  sh scripts/alerts.sh
 deny         1  sh scripts/deny.sh
 stores       3  sh scripts/stores.sh
+recovery     3  make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 features     3  make features
+shop         4  make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  make schedules
 fuzz         5  make fuzz
 docker       5  make docker-test
@@ -27,7 +29,8 @@ counts       6  make counts
 released     8  make released
 simulation   8  make sim SEEDS=10000
 image        9  sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
-shop         10 make shop shop-mistakes SEEDS=1
+maintenance  10 make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+histories    10 make histories
 newest       15 sh scripts/newest.sh
 sim-bugs     20 make sim-bugs
 END
