@@ -284,7 +284,7 @@ impl LockState {
         match change {
             Change::Attempt(..) if existing.is_some() => {}
             Change::Attempt(ttl, value) => {
-                drop(self.keys.insert((node, owner), key(ttl, Some(value))))
+                self.keys.insert((node, owner), key(ttl, Some(value)));
             }
             // The TTL of a read lock's key is that of its last reader.
             Change::Renew(..) | Change::DeleteIf(_)
