@@ -150,7 +150,7 @@ SEEDS ?= 1000
 SIM := $(if $(BUG),SIM_BUG=$(BUG)) $(if $(FAULTS),SIM_FAULTS=$(FAULTS)) $(if $(WIRE),SIM_WIRE=1) $(if $(FROM),SIM_FROM=$(FROM))
 sim: ## simulate SEEDS (1000) runs of clients, nodes and faults; SEED=7 prints the trace of one run
 	$(SIM) $(if $(SEED),SIM_SEED=$(SEED),SIM_SEEDS=$(SEEDS)) $(if $(BUG),sh scripts/planted.sh) $(CARGO) test --profile sim --locked -p redlock-quorum --lib \
-		simulation::tests::nothing_goes_wrong -- --nocapture
+		simulation::tests::oracles_hold -- --nocapture
 
 histories: ## check histories of documented maintenance: 10,000 on the state machine, and SEEDS (1000) in the simulation
 	HISTORIES=10000 $(CARGO) test --release --locked -p redlock-proto --lib history_tests

@@ -438,7 +438,7 @@ const LINES: &[Row] = &[
 ];
 
 #[test]
-fn wrong_lines_of_a_file() {
+fn invalid_file_lines_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("binary"), b"\xff\xfe").unwrap();
     let file = directory.path().join("r.toml");
@@ -731,7 +731,7 @@ const NODES: &[Row] = &[
 ];
 
 #[test]
-fn wrong_nodes() {
+fn invalid_nodes_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("r.toml");
     for (nodes, kind, message) in NODES {
@@ -761,7 +761,7 @@ fn wrong_nodes() {
 
 #[cfg(not(feature = "tls"))]
 #[test]
-fn tls_without_its_feature() {
+fn tls_without_its_feature_is_rejected() {
     for url in ["rediss://a", "rediss+sentinel://a/s"] {
         let message = "URL number 1 … needs the feature `tls`";
         let builder = Redlock::builder().nodes([url]);
@@ -770,7 +770,7 @@ fn tls_without_its_feature() {
 }
 
 #[test]
-fn wrong_flags_and_files() {
+fn invalid_flags_and_files_are_rejected() {
     let three = || Redlock::builder().nodes(["redis://a", "redis://b", "redis://c"]);
     for (setting, value, kind, message) in [
         (
@@ -853,7 +853,7 @@ fn wrong_flags_and_files() {
 
 /// Wrong names of locks and wrong settings of a single lock are rejected before anything is sent.
 #[tokio::test]
-async fn wrong_names_and_settings_of_a_lock() {
+async fn invalid_lock_names_and_options_are_rejected() {
     let redlock = Redlock::builder()
         .nodes(["redis://127.0.0.1:1"])
         .connect()

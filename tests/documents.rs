@@ -37,7 +37,7 @@ fn every_event_and_span_is_documented_with_its_level_and_fields() {
 /// Each link of a page leads to a file, and to a heading in it if it names one. A link that is called by a
 /// name in code, such as that of a test, leads to a source that has the name.
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_resolves() {
     let mut links = 0;
     let mut wrong = Vec::new();
     for page in files(Path::new(env!("CARGO_MANIFEST_DIR")), "md") {
@@ -111,7 +111,7 @@ const NAMED_BY_RELEASED_TOOLS: [&str; 9] = [
 ///
 /// The bug: the page of `Guard::leave` named a heading that the page of safety did not have.
 #[test]
-fn every_page_that_a_source_names_is_there_with_its_heading() {
+fn pages_and_headings_referenced_in_sources_exist() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut sources = vec![top.join("Makefile")];
     for extension in ["rs", "sh", "toml", "yaml", "yml"] {
@@ -141,7 +141,7 @@ fn every_page_that_a_source_names_is_there_with_its_heading() {
 }
 
 #[test]
-fn references_are_read_as_they_are_written() {
+fn references_are_parsed_correctly() {
     let text = r##"
         /// See `docs/nodes.md`, "Changing the
         /// nodes".

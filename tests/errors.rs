@@ -99,7 +99,7 @@ reach_a_service! {
 
 /// The bug: the log said "marking the invoice as paid", and "no such table" was lost.
 #[tokio::test(start_paused = true)]
-async fn run_tells_the_whole_chain_of_its_body() {
+async fn run_reports_the_full_error_chain_of_its_body() {
     let (_cluster, redlock) = service().await;
     let run = async |name: &str| -> anyhow::Result<()> {
         let invoice = redlock.mutex(name)?.max_wait(WAIT);
@@ -136,7 +136,7 @@ async fn run_tells_the_whole_chain_of_its_body() {
 
 /// The bug: the README promised one error, and `?` refused those of `ready` and `run`.
 #[tokio::test(start_paused = true)]
-async fn the_one_error_takes_that_of_ready() {
+async fn ready_error_converts_to_the_common_error() {
     async fn start(redlock: &Redlock) -> Result<(), LockError> {
         redlock.ready(WAIT).await?;
         Ok(())
@@ -153,7 +153,7 @@ async fn the_one_error_takes_that_of_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_one_error_takes_that_of_run() {
+async fn run_error_converts_to_the_common_error() {
     async fn run(
         redlock: &Redlock,
         name: &str,
@@ -178,7 +178,7 @@ async fn the_one_error_takes_that_of_run() {
 /// The bug: a worker tried once by `max_wait(ZERO).run(..)`, met `Timeout` where it matched `Contended`, and
 /// threw messages away.
 #[tokio::test(start_paused = true)]
-async fn whoever_tries_once_is_told_of_contention() {
+async fn a_single_attempt_reports_contention() {
     let (_cluster, redlock) = service().await;
     let index = redlock.rwlock("taken").unwrap();
     let exports = redlock.semaphore("exports", 1).unwrap();
@@ -266,7 +266,7 @@ fn an_error_says_when_to_try_again() {
 
 /// The bug: blocking work under `run_flat` wrote on after the loss, because nothing interrupts a thread.
 #[tokio::test]
-async fn each_step_of_long_work_can_ask_for_the_loss() {
+async fn each_step_of_long_work_can_check_for_a_loss() {
     let (cluster, redlock) = service().await;
     let guard = redlock
         .mutex("free")
@@ -309,7 +309,7 @@ async fn each_step_of_long_work_can_ask_for_the_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_is_the_end_of_a_wait_whatever_its_cause() {
+async fn an_expired_wait_is_a_timeout_for_any_cause() {
     let (cluster, redlock) = service().await;
     let taken = redlock.mutex("taken").unwrap().max_wait(WAIT);
     assert!(taken.lock().await.unwrap_err().is_timeout());

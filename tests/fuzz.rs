@@ -33,7 +33,7 @@ fn count_panics() {
 
 /// The scripted nodes know the client's commands: if no reply is odd, the client gets its locks.
 #[test]
-fn nodes_in_order_grant_locks() {
+fn well_behaved_scripted_nodes_grant_locks() {
     // Long leases. The short leases of the target may expire before they begin on a busy machine.
     assert_eq!(replies::run_with(&[], Duration::from_secs(10)), 2);
 }
@@ -56,7 +56,7 @@ fn seeds(name: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_seeds_hold() {
+fn seed_corpus_passes() {
     for (name, target) in [
         ("settings", settings::run as fn(&[u8])),
         ("replies", replies::run),
@@ -71,7 +71,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn settings_of_any_bytes(data in vec(any::<u8>(), 0..400)) {
+    fn arbitrary_settings_bytes_are_handled(data in vec(any::<u8>(), 0..400)) {
         check(settings::run, &data);
     }
 }
@@ -84,7 +84,7 @@ proptest! {
     /// replies than it was asked for, and so granted a lock by the reply to another command: a number or an
     /// empty list counted as a grant of `SET`, too. One in some thousand cases finds it.
     #[test]
-    fn replies_of_any_bytes(data in vec(prop_oneof![9 => Just(0_u8), 1 => any::<u8>()], 0..1000)) {
+    fn arbitrary_reply_bytes_are_handled(data in vec(prop_oneof![9 => Just(0_u8), 1 => any::<u8>()], 0..1000)) {
         check(replies::run, &data);
     }
 }

@@ -72,7 +72,7 @@ const FOREIGN: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn parts_name_only_what_they_may() {
+fn modules_import_only_allowed_layers() {
     let mut wrong = Vec::new();
     for file in sources(&source_dir()) {
         let part = part_of(&file);
@@ -112,7 +112,7 @@ fn named_after(code: &str, path: &str) -> BTreeSet<String> {
 /// These modules name only `connection/`, the errors and the basic types. The tests of the
 /// multiplexer may use the commands of locks.
 #[test]
-fn the_lower_modules_of_a_node_know_nothing_of_locks() {
+fn lower_node_modules_do_not_depend_on_locks() {
     let node = source_dir().join("node");
     for module in ["connection", "multiplexer", "transport"] {
         let files = match module {
@@ -135,7 +135,7 @@ fn the_lower_modules_of_a_node_know_nothing_of_locks() {
 }
 
 #[test]
-fn foreign_words_stay_where_they_are_hidden() {
+fn external_names_appear_only_in_their_wrapper_modules() {
     for file in sources(&source_dir()) {
         let part = part_of(&file);
         let text = fs::read_to_string(&file).unwrap();
@@ -152,7 +152,7 @@ fn foreign_words_stay_where_they_are_hidden() {
 
 /// Of the library's crates, only the library itself uses redis-rs.
 #[test]
-fn redis_rs_is_left_to_the_library() {
+fn only_the_library_depends_on_redis_rs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     assert!(uses_redis_rs(root), "the check can fail");
     for member in fs::read_dir(root.join("crates")).unwrap() {
@@ -197,7 +197,7 @@ fn the_protocol_has_no_shared_state_and_no_io() {
 }
 
 #[test]
-fn the_arrow_check_can_fail() {
+fn layer_check_can_fail() {
     assert_eq!(
         named_parts("use crate::{node::Node, types::Ttl};\nuse crate::lock::Guard;"),
         ["{node", "lock"]

@@ -38,7 +38,7 @@ fn value(page: &PrometheusHandle, series: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recorder_hears_what_stats_tell() {
+async fn recorded_metrics_match_stats() {
     let page = PrometheusBuilder::new().install_recorder().unwrap();
     let cluster = LocalCluster::start(3).unwrap();
     let read = |series: &str| value(&page, series);
@@ -197,7 +197,7 @@ async fn exporters_of_both_versions_in_use_have_the_same_metrics() {
 
 /// The bug: such a node did not appear in the metrics at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_never_reached_is_not_connected() {
+async fn a_node_never_reached_is_reported_as_disconnected() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let page = recorder.handle();
     let cluster = LocalCluster::start(3).unwrap();

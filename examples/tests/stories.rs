@@ -155,7 +155,7 @@ fn waiting_for_replicas_does_not_keep_a_lock_through_a_failover() {
 
 /// The quickstart prints its steps, including those with nodes down, and ends.
 #[test]
-fn the_quickstart_goes_through() {
+fn quickstart_succeeds() {
     let parts = [
         "somebody else gets: None",
         "still valid: true",

@@ -32,14 +32,14 @@ async fn a_sleeper_is_never_early() {
 /// The bug: a machine that had just booted took the nodes for as young as itself, and had no lock
 /// for 22 s.
 #[test]
-fn what_was_before_the_machine_started_has_a_moment() {
+fn times_before_boot_are_representable() {
     let year = Duration::from_secs(365 * 24 * 60 * 60);
     let now = SystemEnv.now();
     assert!(now.saturating_sub(year * 60) < now.saturating_sub(year * 59));
 }
 
 #[test]
-fn time_goes_on_and_random_differs() {
+fn time_advances_and_random_values_differ() {
     let first = SystemEnv.now();
     assert!(first <= SystemEnv.now());
     assert_ne!(SystemEnv.random(), SystemEnv.random());

@@ -7,7 +7,7 @@ fn three() -> RedlockBuilder {
 }
 
 #[test]
-fn defaults_hold_together() {
+fn defaults_are_consistent() {
     let settings = three().settings_or_first_error().unwrap();
     assert_eq!(
         (
@@ -24,7 +24,7 @@ fn defaults_hold_together() {
 
 /// The bug: a builder in a log was a page of fields without the hosts.
 #[test]
-fn a_builder_in_a_log_is_one_line_with_its_hosts() {
+fn builder_debug_output_is_one_line_with_its_hosts() {
     let named = NodeOptions::new("redis://c")
         .name("third")
         .password("hunter2");

@@ -26,7 +26,7 @@ fn reading(at: Moment, clock: u64) -> ClockReading {
 /// Only the first reading after a jump reveals it. The grant that comes with the second reading
 /// must not count before leases can see the jump, both in the snapshot and by its version.
 #[test]
-fn a_grant_heeds_a_jump_that_another_reading_has_shown() {
+fn a_grant_respects_a_jump_found_by_a_concurrent_reading() {
     explore(|| {
         let builder = RedlockBuilder::default().nodes(["redis://a"]);
         let settings = eligibility_settings(&builder.settings().unwrap());

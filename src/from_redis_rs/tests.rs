@@ -79,7 +79,7 @@ fn tls_stays_on() {
 }
 
 #[test]
-fn what_cannot_be_carried_over_is_an_error() {
+fn unconvertible_options_are_an_error() {
     let info: ConnectionInfo = "redis://:hunter2@h".parse().unwrap();
     let lingering = TcpSettings::default().set_linger_time(Duration::from_secs(1));
     let named = info.redis_settings().clone().set_lib_name("app", "1");

@@ -173,17 +173,17 @@ fn release_beside_waiters() {
 /// The bug: a waiter that had drawn its number first and joined last came before the head, whose
 /// registration then overwrote the notified waiter's step.
 #[test]
-fn nobody_sleeps_beside_a_free_lock() {
+fn no_waiter_sleeps_while_the_lock_is_free() {
     explore(release_beside_waiters);
 }
 
 #[test]
-fn a_head_that_wakes_nobody_when_it_is_dropped_is_found() {
+fn planted_lost_wakeup_on_head_drop_is_detected() {
     finds_planted(Fault::LostWakeUp, ALL_WAIT, release_beside_waiters);
 }
 
 #[test]
-fn a_head_that_takes_its_notification_along_is_found() {
+fn planted_lost_notification_is_detected() {
     finds_planted(Fault::LostNotification, ALL_WAIT, release_beside_waiters);
 }
 

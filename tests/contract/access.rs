@@ -259,7 +259,7 @@ async fn every_permission_is_used() {
 /// The bug: a client that had connected while it could not subscribe was never notified by that node, and
 /// waited for up to a second beside a free lock.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_permission_to_subscribe_that_comes_later_is_used() {
+async fn a_subscribe_permission_granted_later_is_used() {
     let cluster = servers(1);
     for command in ["subscribe", "publish"] {
         set_user(&cluster, &[&format!("-{command}")]);

@@ -46,7 +46,7 @@ fn threads_lock_without_a_runtime() {
 
 /// It panicked.
 #[test]
-fn outside_of_tokio_the_async_api_says_so() {
+fn async_api_reports_a_missing_tokio_runtime() {
     let cluster = servers(1);
     let error = block_on(redlock_quorum::Redlock::connect(cluster.urls())).unwrap_err();
     assert!(

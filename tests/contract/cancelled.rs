@@ -40,7 +40,7 @@ async fn hold(cluster: &LocalCluster, redlock: &Redlock) -> Guard {
 /// was lost with the attempt, and the next waiter slept on although the lock was free.
 /// `src/queues/queues_schedules_tests.rs` plays the same within one process.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_that_is_dropped_leaves_its_call_to_another_process() {
+async fn a_dropped_head_passes_its_notification_to_another_process() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
@@ -76,7 +76,7 @@ async fn a_head_that_is_dropped_leaves_its_call_to_another_process() {
 /// of the queue could be sent behind the registration of the next waiter, which then slept although the lock
 /// was free.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiter_that_comes_as_the_last_one_leaves_is_in_the_queue() {
+async fn a_waiter_arriving_as_the_last_one_leaves_is_registered() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
@@ -104,7 +104,7 @@ async fn a_waiter_that_comes_as_the_last_one_leaves_is_in_the_queue() {
 /// The bug: a head whose own settings could not be met (a TTL shorter than a round trip, or `TooLate`) kept
 /// trying until its `max_wait`, and all other waiters of the lock in the process waited for it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_whose_terms_cannot_be_met_makes_room() {
+async fn a_head_with_unsatisfiable_options_does_not_block_others() {
     let cluster = servers(3);
     let patient = builder(&cluster).node_timeout(DEMANDED_FOR / 2);
     let holder = patient.clone().connect().await.unwrap();
@@ -142,7 +142,7 @@ async fn a_head_whose_terms_cannot_be_met_makes_room() {
 
 /// The bug: the notified client kept trying, and the others slept until their next check.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_called_client_that_has_no_quorum_leaves_its_call_to_another() {
+async fn a_notified_client_without_a_quorum_passes_its_notification_on() {
     let linked = Linked::new(servers(3), 1).unwrap();
     let cluster = linked.nodes();
     let cut_off = client_of(linked.urls(0)).await;

@@ -58,7 +58,7 @@ async fn gets_the_lock(redlock: &Redlock) -> bool {
 
 /// The best-known objection to Redlock: the clocks of two of three nodes are stepped, one after the other.
 #[tokio::test(flavor = "multi_thread")]
-async fn clocks_that_are_stepped_in_turn_help_nobody_to_a_lock_that_is_held() {
+async fn clocks_stepped_in_turn_allow_no_second_holder() {
     let cluster = nodes(3);
     let second = client(&cluster).await;
     let reckless = without_guard(builder(&cluster)).await;
@@ -95,7 +95,7 @@ async fn clocks_that_are_stepped_in_turn_help_nobody_to_a_lock_that_is_held() {
 /// second client took it for a standstill of its own clock, and had the lock at once, while the holder knew
 /// nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn clocks_that_all_step_alike_help_nobody_to_a_lock_that_is_held() {
+async fn clocks_stepped_together_allow_no_second_holder() {
     for down in [None, Some(2)] {
         let cluster = &nodes(3);
         let first = client(cluster).await;
@@ -121,7 +121,7 @@ async fn clocks_that_all_step_alike_help_nobody_to_a_lock_that_is_held() {
 /// The clock of one of them is put ahead, and another client reaches that one and the other two. It plays
 /// with a client that was there all the time, and with one that has just come.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_is_put_ahead_helps_nobody_to_a_lock_whose_holder_is_cut_off() {
+async fn a_clock_jump_during_a_holders_partition_allows_no_second_holder() {
     let linked = Linked::new(nodes(5), 2).unwrap();
     let cluster = linked.nodes();
     let client = |links: usize| builder(cluster).nodes(linked.urls(links)).connect();

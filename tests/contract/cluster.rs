@@ -103,7 +103,7 @@ async fn an_elected_master_is_followed_and_in_quarantine() {
 
 /// A single shard elects nobody, but an operator or a service may promote its replicas.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_by_force_is_followed_if_a_majority_knows_it() {
+async fn a_forced_failover_is_followed_once_a_majority_knows_it() {
     let cluster = cluster(3, 1);
     let others = servers(2);
     let redlock = connect(&cluster, &others).await;
@@ -142,7 +142,7 @@ async fn two_members_of_one_cluster_have_one_vote() {
 /// Locks that have moved are free where they were if the move is given up, and the process there is the same
 /// as before.
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_that_move_cost_the_vote_even_if_they_come_back() {
+async fn slot_migration_suspends_the_vote_even_if_reverted() {
     let cluster = cluster(3, 3);
     let others = servers(2);
     let redlock = connect(&cluster, &others).await;

@@ -22,15 +22,15 @@ cases!(
     a_dropped_wait_leaves_no_key: two_paused multi writer slot leader clusters clusters_multi clusters_writer clusters_slot;
     a_contended_attempt_leaves_no_key: four two_paused multi writer slot leader;
     an_attempt_without_a_quorum_leaves_no_key: four one_dead multi writer slot;
-    an_attempt_is_not_in_the_way_of_the_next: two_paused multi writer slot leader;
-    a_lease_is_restored_and_its_loss_is_told: multi writer slot leader;
+    an_attempt_does_not_block_the_next: two_paused multi writer slot leader;
+    a_lease_is_restored_and_its_loss_is_reported: multi writer slot leader;
     a_lease_ends_and_is_not_revived: one multi writer slot leader;
-    an_extension_that_lost_the_keys_is_lost: two_paused multi writer slot leader;
+    extending_after_the_keys_are_gone_reports_a_loss: two_paused multi writer slot leader;
     an_extension_never_shortens: multi writer slot leader;
     another_owners_key_is_left_alone: multi writer slot leader;
-    another_type_is_contention_and_left_alone: multi writer slot leader;
+    a_key_of_another_type_is_contention_and_left_alone: multi writer slot leader;
     a_cancelled_wait_ends_at_once: two_paused multi writer slot;
-    max_wait_is_kept_and_says_why: one two_paused;
+    max_wait_is_respected_and_the_error_has_the_cause: one two_paused;
     five_tries_are_five: multi writer slot;
 );
 
@@ -143,7 +143,7 @@ async fn an_attempt_without_a_quorum_leaves_no_key(world: World) {
 /// node-redlock: an attempt takes the keys of the previous attempt for another owner's, although nobody
 /// contends. The bug: the release took a detour, and the next `SET` overtook it. The attempt was denied by
 /// the keys of its predecessor, and reported another owner.
-async fn an_attempt_is_not_in_the_way_of_the_next(world: World) {
+async fn an_attempt_does_not_block_the_next(world: World) {
     let floor = Duration::from_secs(5);
     let redlock = world.builder().clock_drift_floor(floor);
     let mutex = world.of(&redlock.connect().await.unwrap(), "job");
@@ -164,7 +164,7 @@ async fn an_attempt_is_not_in_the_way_of_the_next(world: World) {
 }
 
 /// A node that has lost the key gets it again. Then another owner takes it on a quorum of nodes.
-async fn a_lease_is_restored_and_its_loss_is_told(world: World) {
+async fn a_lease_is_restored_and_its_loss_is_reported(world: World) {
     let redlock = world.builder().keep_alive(true).connect().await.unwrap();
     // Longer than a machine stands still between two renewals.
     let ttl = Duration::from_secs(6);
@@ -210,7 +210,7 @@ async fn a_lease_ends_and_is_not_revived(world: World) {
     world.ends_without_keys().await;
 }
 
-async fn an_extension_that_lost_the_keys_is_lost(world: World) {
+async fn extending_after_the_keys_are_gone_reports_a_loss(world: World) {
     let deleted = world.ours("deleted").lock().await.unwrap();
     let stolen = world.ours("stolen").lock().await.unwrap();
     for node in world.living() {
@@ -271,7 +271,7 @@ async fn another_owners_key_is_left_alone(world: World) {
         .await;
 }
 
-async fn another_type_is_contention_and_left_alone(world: World) {
+async fn a_key_of_another_type_is_contention_and_left_alone(world: World) {
     let replaced = world.ours("replaced").lock().await.unwrap();
     // In one step: the lock's own command may still be on its way to a node that was not needed.
     let replace = "redis.call('DEL', KEYS[1]) return redis.call('RPUSH', KEYS[1], 'x', 'y')";
@@ -325,7 +325,7 @@ async fn a_cancelled_wait_ends_at_once(world: World) {
 }
 
 /// redlock, rslock, pottery: a wait never ends. distributed-lock-redis: a wait ends at once.
-async fn max_wait_is_kept_and_says_why(world: World) {
+async fn max_wait_is_respected_and_the_error_has_the_cause(world: World) {
     let guard = world.theirs("job").lock().await.unwrap();
     // Longer than a machine stands still, because an attempt that is cut short says nothing of the other
     // owner.

@@ -58,7 +58,7 @@ async fn alter(
 /// the reply to the release, and the rest behind that, where it takes in the next reply. The bug: "removed"
 /// passed for "all granted".
 #[tokio::test]
-async fn a_torn_message_lets_nobody_in() {
+async fn a_torn_message_allows_no_second_holder() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let guard = holder.lock_all(["a", "b"]).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_torn_message_lets_nobody_in() {
 
 /// What is not subscribed is not torn. Waiters ask once a second instead.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_tears_messages_is_asked_for_none() {
+async fn notifications_are_off_on_servers_that_tear_messages() {
     let cluster = servers(3);
     let info = cluster.command(0, &["INFO", "server"]).unwrap();
     let info = info.text().unwrap();

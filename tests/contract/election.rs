@@ -58,7 +58,7 @@ async fn changed(watch: &mut LeaderWatch) -> Option<Leader> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_says_who_it_is_and_since_when() {
+async fn leader_reports_its_identity_and_start_time() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let another = client(&cluster).await;
@@ -121,7 +121,7 @@ impl Drop for Term {
 
 /// A leader that loses its leadership is dropped before another one leads, and campaigns again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_steps_down_when_it_is_lost_and_campaigns_again() {
+async fn a_leader_steps_down_after_a_loss_and_campaigns_again() {
     let cluster = servers(3);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
     let leads = Arc::new(AtomicU64::new(0));
@@ -206,7 +206,7 @@ async fn a_leader_is_known_while_the_nodes_change() {
 /// Two of three nodes lose their data. The bug: until the leader had restored its keys, others were told that
 /// nobody led.
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_have_forgotten_do_not_say_that_nobody_leads() {
+async fn state_loss_is_not_reported_as_no_leader() {
     let cluster = servers(3);
     let leader = client(&cluster).await;
     let asks = client(&cluster).await;
@@ -228,7 +228,7 @@ async fn nodes_that_have_forgotten_do_not_say_that_nobody_leads() {
 
 /// The bug: a candidate gave up when its retry strategy did, and `lead` with it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_candidate_goes_on_when_its_retry_strategy_gives_up() {
+async fn a_campaign_continues_after_its_retries_are_exhausted() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;

@@ -11,7 +11,7 @@ const KEY: &str = "job";
 
 /// madelson, RedLock.net: the lease is counted from the arrival of the answer.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_counts_from_before_it_was_asked_for() {
+async fn validity_counts_from_before_the_request_is_sent() {
     let cluster = servers(3);
     let patient = builder(&cluster).node_timeout(Duration::from_secs(20));
     let redlock = patient.connect().await.unwrap();
@@ -43,7 +43,7 @@ async fn a_lease_counts_from_before_it_was_asked_for() {
 
 /// rslock: a failed extension deletes the keys that are still held.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_extension_takes_nothing_away() {
+async fn a_failed_extension_does_not_shorten_the_lease() {
     let cluster = servers(5);
     let redlock = client(&cluster).await;
     let guard = held_everywhere(&redlock, &cluster).await;

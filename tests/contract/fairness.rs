@@ -95,7 +95,7 @@ async fn processes(count: usize) -> Vec<Redlock> {
 /// handed the lock over. Two workers handed it to each other for ever, and the other processes got two locks
 /// in 15 s.
 #[tokio::test(start_paused = true)]
-async fn processes_with_as_many_workers_have_equal_shares() {
+async fn processes_with_equal_worker_counts_get_equal_shares() {
     for kind in Kind::ALL {
         let processes = processes(PROCESSES).await;
         let served = Cell::new(0);
@@ -166,7 +166,7 @@ async fn overtaken_by(
 
 /// No more others go first than stood before a waiter when it came, and as many again.
 #[tokio::test(start_paused = true)]
-async fn nobody_is_overtaken_again_and_again() {
+async fn no_waiter_is_overtaken_repeatedly() {
     let mut faults = Vec::new();
     let streams = Kind::ALL.map(|kind| [kind; 2]);
     for stream in streams.into_iter().chain([[Kind::Mutex, Kind::Other]]) {
@@ -201,7 +201,7 @@ async fn nobody_is_overtaken_again_and_again() {
 /// One line for readers and writers, from several processes: neighbours read together, and nobody comes
 /// before a writer that was there.
 #[tokio::test(start_paused = true)]
-async fn readers_and_writers_go_in_the_order_in_which_they_came() {
+async fn readers_and_writers_acquire_in_arrival_order() {
     let processes = processes(7).await;
     let events = RefCell::new(String::new());
     let holds = HOLD * 10;
@@ -228,7 +228,7 @@ async fn readers_and_writers_go_in_the_order_in_which_they_came() {
 /// The bug: what a process knew of those who wait was forgotten after a second. Whoever held the lock for longer
 /// and locked again at once kept it for ever.
 #[tokio::test(start_paused = true)]
-async fn a_long_hold_is_no_reason_to_forget_who_waits() {
+async fn queue_survives_a_long_hold() {
     let processes = processes(2).await;
     let (held, is_over) = (Cell::new(0), Cell::new(false));
     let keeps = async {
@@ -282,7 +282,7 @@ async fn the_permits_of_one_process_are_all_in_use() {
 
 /// The bug: readers of one process went in one by one, beside a writer that came now and then.
 #[tokio::test(start_paused = true)]
-async fn the_readers_of_one_process_go_in_together() {
+async fn readers_of_one_process_acquire_together() {
     let redlock = &processes(1).await[0];
     let writer = Kind::Writer.lock(redlock).await;
     let readers = join_all((0..30).map(|_| Kind::Reader.lock(redlock)));
@@ -318,7 +318,7 @@ async fn a_lock_is_handed_over_within_a_process_in_one_round_trip() {
 
 /// The bug: clients that tried again and again got ten times as many locks as those who waited in line.
 #[tokio::test(start_paused = true)]
-async fn whoever_only_tries_comes_after_those_who_wait() {
+async fn try_lock_does_not_overtake_waiters() {
     let processes = processes(5).await;
     let (waited, tried, is_over) = (Cell::new(0), Cell::new(0), Cell::new(false));
     let wait = |redlock| {
@@ -370,7 +370,7 @@ async fn whoever_only_tries_comes_after_those_who_wait() {
 /// Futures wait for a held lock, and are then kept without being polled, as by `buffer_unordered`.
 /// The bug: the first of them kept the free lock from its whole process, also after its `max_wait`.
 #[tokio::test(start_paused = true)]
-async fn futures_that_are_not_polled_keep_no_free_lock_from_their_process() {
+async fn unpolled_futures_do_not_block_a_free_lock() {
     for (unpolled, tries) in [(1, false), (1, true), (100, false), (100, true)] {
         let processes = processes(2).await;
         let guard = Kind::Mutex.lock(&processes[0]).await;
@@ -470,7 +470,7 @@ async fn a_free_lock_is_found_by_the_next_poll_when_the_first_hundred_have_died(
 /// Who waits behind many looks rarely. The bug that this would be: the last of them slept on when the others had
 /// had their turn, beside a lock whose holder notifies nobody.
 #[tokio::test(start_paused = true)]
-async fn the_last_of_many_looks_as_often_as_the_first_did() {
+async fn last_of_many_waiters_polls_as_often_as_the_first_did() {
     let cluster = InProcessCluster::new();
     let clients = crowd(&cluster, 60).await;
     let (last, others) = clients.split_last().unwrap();

@@ -35,12 +35,12 @@ macro_rules! on_both {
             use super::{InProcessCluster, Nodes, servers};
 
             #[tokio::test(flavor = "multi_thread")]
-            async fn on_real_servers() {
+            async fn cases_pass_on_real_servers() {
                 super::$case(Nodes::Real(Box::new(servers(3)))).await;
             }
 
             #[tokio::test(start_paused = true)]
-            async fn within_the_process() {
+            async fn cases_pass_on_the_in_process_cluster() {
                 super::$case(Nodes::InProcess(InProcessCluster::new())).await;
             }
         })+
@@ -51,12 +51,12 @@ on_both! {
     each_kind_excludes_others
     a_waiter_comes_next_and_has_a_larger_token
     a_refusal_names_the_holder_after_one_round
-    a_lock_that_is_left_is_taken_for_as_long_as_was_asked
-    a_leader_that_has_left_leads_no_more
-    a_lock_that_is_left_says_how_the_work_ended
-    a_leave_that_is_dropped_keeps_nobody_waiting
+    leave_keeps_the_lock_for_the_requested_time
+    leave_ends_the_leadership
+    leave_records_how_the_work_ended
+    a_cancelled_leave_blocks_no_waiter
     permits_may_change_in_number
-    locks_are_found_by_the_beginning_of_their_names
+    locks_are_listed_by_prefix
 }
 
 fn is_contended<T>(result: &Result<T, LockError>) -> bool {
@@ -129,7 +129,7 @@ async fn a_loss_that_only_the_release_finds_is_counted() {
 
 /// The bug: the first answers decided, and they came from nodes that still had the key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_on_a_majority_is_found_whoever_answers_first() {
+async fn a_loss_on_a_majority_is_found_in_any_reply_order() {
     let cluster = servers(5);
     let redlock = builder(&cluster).connect().await.unwrap();
     for _ in 0..10 {
@@ -144,7 +144,7 @@ async fn a_loss_on_a_majority_is_found_whoever_answers_first() {
 
 /// The bug: nobody seemed to wait for a permit, and there seemed to be none.
 #[tokio::test(start_paused = true)]
-async fn a_slot_tells_of_its_semaphore() {
+async fn inspecting_a_slot_shows_its_semaphore() {
     let cluster = InProcessCluster::new();
     let [one, two] = [cluster.connect().await, cluster.connect().await];
     let permit = one.permit("exports", 1).await.unwrap();
@@ -189,7 +189,7 @@ async fn left(redlock: &Redlock, name: &str) -> Duration {
 
 /// Also when its client has gone. The bugs: a reader kept writers out for its whole TTL, and a day lasted for a
 /// day and a quarter of an hour, so that a daily job ran each second day.
-async fn a_lock_that_is_left_is_taken_for_as_long_as_was_asked(nodes: Nodes) {
+async fn leave_keeps_the_lock_for_the_requested_time(nodes: Nodes) {
     let second = nodes.client().await;
     for time in [Duration::from_secs(20), Duration::from_secs(24 * 60 * 60)] {
         let first = nodes.client().await;
@@ -217,7 +217,7 @@ async fn a_lock_that_is_left_is_taken_for_as_long_as_was_asked(nodes: Nodes) {
     }
 }
 
-async fn a_leader_that_has_left_leads_no_more(nodes: Nodes) {
+async fn leave_ends_the_leadership(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let leadership = first.election("reports").unwrap().campaign().await;
     leadership.unwrap().leave(LONG).await.unwrap();
@@ -227,7 +227,7 @@ async fn a_leader_that_has_left_leads_no_more(nodes: Nodes) {
 }
 
 /// The bug: nobody could tell a job that had failed from one that still ran.
-async fn a_lock_that_is_left_says_how_the_work_ended(nodes: Nodes) {
+async fn leave_records_how_the_work_ended(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let holder = async |name| {
         let LockState::Held(holder) = second.inspect(name).await.unwrap().state() else {
@@ -252,7 +252,7 @@ async fn a_lock_that_is_left_says_how_the_work_ended(nodes: Nodes) {
 }
 
 /// The bug: the command never left the process, and the lock stayed taken for its TTL.
-async fn a_leave_that_is_dropped_keeps_nobody_waiting(nodes: Nodes) {
+async fn a_cancelled_leave_blocks_no_waiter(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     for polls in 0..4 {
         let name = format!("job {polls}");
@@ -285,7 +285,7 @@ async fn permits_may_change_in_number(nodes: Nodes) {
     }
 }
 
-async fn locks_are_found_by_the_beginning_of_their_names(nodes: Nodes) {
+async fn locks_are_listed_by_prefix(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let mut held = Vec::new();
     for name in ["invoice:[1]", "invoice:2", "report"] {

@@ -15,7 +15,7 @@ const KEY: &str = "job";
 
 /// node-redlock: "unable to achieve a quorum" gives no reason.
 #[tokio::test(flavor = "multi_thread")]
-async fn three_of_five_dead_are_named_with_their_reasons() {
+async fn error_names_three_dead_nodes_with_their_causes() {
     let cluster = servers(5);
     let redlock = client(&cluster).await;
     for node in [0, 2, 4] {
@@ -41,7 +41,7 @@ async fn three_of_five_dead_are_named_with_their_reasons() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_of_five_hung_are_named_after_the_node_timeout() {
+async fn error_names_three_hung_nodes_after_the_node_timeout() {
     let cluster = servers(5);
     let redlock = client(&cluster).await;
     for node in 1..4 {
@@ -123,7 +123,7 @@ async fn nodes_that_were_dead_at_the_start_are_named_and_used_when_they_are_back
 /// The restarted node restores its key from its disk after all other nodes have removed theirs. The last client
 /// has gone by then, but for its releases.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_down_during_the_release_is_told_when_it_is_back() {
+async fn a_missed_release_is_sent_when_the_node_returns() {
     let cluster = servers(3);
     for how in ["release", "drop"] {
         let redlock = client(&cluster).await;
@@ -142,7 +142,7 @@ async fn a_node_that_was_down_during_the_release_is_told_when_it_is_back() {
 
 /// Its release is needed only for as long as the node's key could live.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_is_gone_gives_up_a_node_that_never_returns() {
+async fn a_dropped_client_stops_retrying_a_dead_node() {
     let cluster = servers(3);
     let ttl = Duration::from_secs(6);
     let redlock = builder(&cluster).ttl(ttl).connect().await.unwrap();
@@ -153,7 +153,7 @@ async fn a_client_that_is_gone_gives_up_a_node_that_never_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_without_a_quorum_says_so_and_goes_on() {
+async fn a_release_without_a_quorum_fails_and_keeps_retrying() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let guard = held_everywhere(&redlock, &cluster).await;

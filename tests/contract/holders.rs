@@ -36,7 +36,7 @@ async fn a_holder_is_displayed_as_its_owner() {
 /// A reader removed the members of an application's sorted set, whose scores it took for the times of
 /// readers.
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_an_application_is_told_and_stays() {
+async fn application_data_is_reported_and_preserved() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let ranking = ["ZADD", "ranking", "1", "anna", "9999999999999", "ben"];
@@ -68,7 +68,7 @@ async fn data_of_an_application_is_told_and_stays() {
 /// Readers were called data of an application, a leader was never this client, and a reader that a writer
 /// kept out was told to wait for itself.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_is_told_of_its_own_locks_of_every_kind() {
+async fn a_client_recognizes_its_own_locks_of_every_kind() {
     let cluster = servers(3);
     let redlock = builder(&cluster).owner("alpha").connect().await.unwrap();
     let _reader = redlock.lock_shared("index").await.unwrap();
@@ -92,7 +92,7 @@ async fn a_client_is_told_of_its_own_locks_of_every_kind() {
 
 /// One node alone named the holder, where somebody who had died had left a key.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_holder_is_whom_most_nodes_name() {
+async fn holder_is_the_owner_on_the_most_nodes() {
     let cluster = servers(3);
     let alpha = builder(&cluster).owner("alpha").connect().await.unwrap();
     let zeta = client(&cluster).await;
@@ -108,7 +108,7 @@ async fn the_holder_is_whom_most_nodes_name() {
 /// An observer that names some of the nodes, or wants more of them to agree, was told that nobody held a held
 /// lock.
 #[tokio::test(flavor = "multi_thread")]
-async fn observers_count_by_the_quorum_of_those_who_lock() {
+async fn observers_use_the_quorum_of_the_locking_clients() {
     let cluster = servers(3);
     let urls = cluster.urls();
     let holder = client(&cluster).await;
@@ -164,7 +164,7 @@ async fn a_slow_node_is_awaited_only_if_its_reply_decides() {
 
 /// After a change of the nodes, whoever still had the former list was told that nobody led.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_leads_is_not_said_by_a_list_that_is_given_up() {
+async fn a_retired_list_does_not_report_no_leader() {
     let cluster = servers(6);
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
@@ -183,7 +183,7 @@ async fn nobody_leads_is_not_said_by_a_list_that_is_given_up() {
 
 /// A watch slept for ever if nothing had been known when the client's runtime ended.
 #[test]
-fn a_watch_ends_with_the_runtime_whatever_was_known() {
+fn a_leader_watch_ends_with_the_runtime_in_any_state() {
     let home = runtime();
     let guest = runtime();
     let cluster = servers(3);

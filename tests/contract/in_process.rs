@@ -10,7 +10,7 @@ use redlock_quorum::{LockError, Loss, Retry};
 const KEY: &str = "job";
 
 #[tokio::test(start_paused = true)]
-async fn a_test_says_what_goes_wrong() {
+async fn tests_can_inject_faults() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     let mutex = redlock.mutex(KEY).unwrap();
@@ -44,7 +44,7 @@ async fn a_test_says_what_goes_wrong() {
 /// The bug: a node heard one client's words after the other, each after the delay, and ten locks at once had
 /// no quorum.
 #[tokio::test(start_paused = true)]
-async fn answers_that_are_late_come_side_by_side() {
+async fn delayed_replies_arrive_concurrently() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     let delay = Duration::from_millis(130);
@@ -73,7 +73,7 @@ async fn a_test_that_sleeps_keeps_its_locks() {
 }
 
 #[test]
-fn errors_can_be_made() {
+fn tests_can_construct_errors() {
     assert!(contended(KEY).is_contended());
     assert_eq!(
         no_quorum(KEY).to_string(),

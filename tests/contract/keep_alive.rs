@@ -74,7 +74,7 @@ async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
 /// turn dies and comes back empty, until none is left of those that granted the lease. One was never up, and
 /// one is stopped for longer than the TTL.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_moves_on_to_the_nodes_that_were_healed() {
+async fn a_lease_survives_on_restored_keys() {
     let cluster = servers(5);
     cluster.kill(0).unwrap();
     let redlock = keeper(&cluster).await;
@@ -145,7 +145,7 @@ async fn work_under_a_lock_returns_its_value_or_its_own_error() {
 /// The bug: two workers had booked on one account, and both calls ended well. Short work is over before the
 /// first renewal.
 #[tokio::test(flavor = "multi_thread")]
-async fn short_work_whose_lock_was_removed_has_lost_it() {
+async fn short_work_reports_the_loss_of_a_removed_lock() {
     let cluster = servers(3);
     let mutex = keeper(&cluster).await.mutex(KEY).unwrap();
     for removed in [1, 3] {
@@ -165,7 +165,7 @@ async fn short_work_whose_lock_was_removed_has_lost_it() {
 
 /// The bug: the error said that the lock was still ours.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_that_was_removed_cannot_be_left() {
+async fn leave_fails_for_a_removed_lock() {
     let cluster = servers(3);
     let redlock = keeper(&cluster).await;
     for at_least in [Duration::ZERO, LONG] {
@@ -182,7 +182,7 @@ async fn a_lock_that_was_removed_cannot_be_left() {
 /// The body blocks its thread beyond the deadline, so that no timer of ours can have run. The body gets no
 /// further than its next await.
 #[tokio::test]
-async fn work_does_not_go_on_after_a_pause_beyond_the_deadline() {
+async fn work_stops_after_a_pause_beyond_the_deadline() {
     let cluster = servers(3);
     // The first step is made before the machine stands still for that long.
     let ttl = TTL / 2;

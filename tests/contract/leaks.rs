@@ -11,7 +11,7 @@ use crate::support::{
     random_from_environment, resident_bytes, servers, tasks,
 };
 
-const TEST: &str = "leaks::cycles_that_are_cancelled_anywhere_leave_nothing";
+const TEST: &str = "leaks::cancellation_at_any_point_leaks_nothing";
 /// The environment variable by which the test starts itself alone, so that memory and timers of other tests
 /// are not counted.
 const ALONE: &str = "REDLOCK_TEST_LEAKS_ALONE";
@@ -27,7 +27,7 @@ const WARM_UP: usize = 2_000;
 const GROWTH_MAX: usize = 4 * 1024 * 1024;
 
 #[test]
-fn cycles_that_are_cancelled_anywhere_leave_nothing() {
+fn cancellation_at_any_point_leaks_nothing() {
     if std::env::var_os(ALONE).is_none() {
         let output = own_process(TEST).env(ALONE, "").output().unwrap();
         assert!(output.status.success(), "{output:?}");

@@ -38,7 +38,7 @@ async fn the_ttl_on_the_nodes_is_the_one_asked_for() {
 
 /// A node that takes longer than the TTL: no underflow, no lock, no key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_slower_than_the_ttl_is_no_lock() {
+async fn a_node_slower_than_the_ttl_grants_no_lock() {
     let cluster = servers(1);
     let patient = builder(&cluster).node_timeout(Duration::from_secs(20));
     let redlock = patient.connect().await.unwrap();
@@ -58,7 +58,7 @@ async fn a_node_slower_than_the_ttl_is_no_lock() {
 
 /// distributed-lock-redis: a wait of 5 s ends after 192 µs. redlock-py: zero retries become three.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_wait_is_one_attempt() {
+async fn zero_wait_makes_one_attempt() {
     let cluster = servers(1);
     let redlock = client(&cluster).await;
     everywhere(&cluster, &["SET", KEY, FOREIGN]);
@@ -71,7 +71,7 @@ async fn no_wait_is_one_attempt() {
 
 /// rslock and badboy's redlock panic on a retry delay of zero.
 #[tokio::test]
-async fn the_edges_of_waiting_end_in_time() {
+async fn waits_with_boundary_values_end_in_time() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     everywhere(&cluster, &["SET", KEY, FOREIGN]);
@@ -108,7 +108,7 @@ async fn the_edges_of_waiting_end_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_is_shut_down_locks_nothing_and_gives_back_what_is_held() {
+async fn shutdown_releases_held_locks_and_refuses_new_ones() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let guard = redlock.lock(KEY).await.unwrap();

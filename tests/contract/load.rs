@@ -8,7 +8,7 @@ use crate::topology::Topology;
 /// A guard keeps the late answers of its attempt. The bug: an answer whose command still waited for room in
 /// the connection's queue kept that room. After a burst of locks nothing was sent to that node any more.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_burst_of_locks_that_are_kept_is_in_nobodys_way() {
+async fn a_burst_of_held_locks_does_not_block_the_connection() {
     let world = Topology::three().start().await;
     for burst in 0..4 {
         let locks = (0..200).map(|i| try_lock(&world.redlock, format!("job-{burst}-{i}")));

@@ -87,7 +87,7 @@ async fn a_second_master_is_noticed_with_the_next_connection() {
 
 /// The bug: the client whose turn it was could not look, and the next one had its turn two seconds later.
 #[tokio::test]
-async fn clients_come_at_once_to_a_server_that_refuses_further_connections() {
+async fn simultaneous_clients_handle_a_server_at_its_connection_limit() {
     const CLIENTS: usize = 20;
     let nodes = servers(1);
     run(
@@ -106,7 +106,7 @@ async fn clients_come_at_once_to_a_server_that_refuses_further_connections() {
 
 /// The bug: the other nodes had no vote until this one knew of them, or the attempt to connect was given up.
 #[tokio::test]
-async fn a_node_that_was_observed_and_is_not_usable_yet_holds_up_no_lock() {
+async fn an_observed_but_not_yet_usable_node_delays_no_lock() {
     let nodes = servers(3);
     // A look that does not end. It is the same with a node that hangs after its first answers.
     let probed = format!("redlock-quorum:probed:{}", name(&nodes, 0));

@@ -32,7 +32,7 @@ fn managed() -> LocalClusterBuilder {
 
 /// Idle connections are closed after 2 s here, and after some minutes by services.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_its_commands_is_a_node_and_stays_connected() {
+async fn a_server_with_disabled_commands_votes_and_stays_connected() {
     let cluster = managed().directive("timeout", 2).start().unwrap();
     let redlock = leases_of(Duration::from_secs(4)).nodes(cluster.urls());
     let redlock = redlock.connect().await.unwrap();
@@ -50,7 +50,7 @@ async fn a_server_without_its_commands_is_a_node_and_stays_connected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_a_server_lacks_is_told() {
+async fn a_missing_database_is_reported() {
     let cluster = LocalCluster::builder().nodes(1);
     let cluster = cluster.cluster_mode(ClusterMode::Alone);
     for server in [managed(), cluster] {

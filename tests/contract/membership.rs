@@ -71,7 +71,7 @@ async fn clients_of_the_old_list_and_of_both_wait_in_one_queue() {
 /// service comes, with the next list. The service had no votes, because it took the monitor for clients of
 /// other nodes and of both lists.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_only_looks_uses_no_list() {
+async fn a_monitoring_client_announces_no_list() {
     let cluster = servers(5);
     let urls = cluster.urls();
     let alone = urls.iter().map(|url| default_builder().nodes([url]));
@@ -93,7 +93,7 @@ async fn a_client_that_only_looks_uses_no_list() {
 /// A job of three nodes has just ended, so that its list is still in use. A client that names one of
 /// the nodes is refused, and leaves no list in the record.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newcomer_with_a_part_of_the_nodes_is_refused_and_stops_no_job() {
+async fn a_new_client_with_a_subset_is_refused_and_stops_no_job() {
     let cluster = servers(3);
     let job = client(&cluster, Lists::Old).await;
     give_back(try_lock(&job, KEY).await.unwrap()).await;
@@ -119,7 +119,7 @@ async fn a_newcomer_with_a_part_of_the_nodes_is_refused_and_stops_no_job() {
 }
 
 #[tokio::test]
-async fn a_client_that_only_looks_takes_no_lock_of_any_kind() {
+async fn a_monitoring_client_cannot_acquire_any_lock() {
     let cluster = servers(1);
     let monitor = builder(&cluster).only_looks().connect().await.unwrap();
     let refused = [

@@ -15,7 +15,7 @@ const NODES: usize = 3;
 
 /// One token, above those of each name before it, and below those of each name after it.
 #[tokio::test(flavor = "multi_thread")]
-async fn its_fencing_token_is_valid_for_every_name() {
+async fn fencing_token_is_valid_for_every_name() {
     const HIGH: u64 = 1_900_000_000_000_000;
     let cluster = servers(NODES);
     // The nodes disagree, so that a second round is needed. Node 0 knows the highest of `b`, nodes 1 and 2
@@ -59,7 +59,7 @@ async fn sixty_four_long_names_are_held_extended_and_released() {
 
 /// A node that has lost one of the keys gets it again, and the other key there is not cut short.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_lost_key_is_set_again_and_shortens_nothing() {
+async fn a_lost_key_is_restored_without_shortening_the_lease() {
     let cluster = servers(NODES);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
     // Longer than a machine stands still between two renewals.
@@ -102,7 +102,7 @@ async fn a_refusal_names_the_resource_that_is_taken() {
 /// A waiter for several resources waits in the queue of the one that is taken, holds nothing, and is
 /// notified.
 #[tokio::test(flavor = "multi_thread")]
-async fn it_waits_for_what_is_taken_and_holds_nothing() {
+async fn a_waiter_holds_no_name_while_another_is_taken() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
@@ -123,7 +123,7 @@ async fn it_waits_for_what_is_taken_and_holds_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_a_wait_says_what_was_taken() {
+async fn a_timeout_names_the_taken_resource() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
@@ -174,7 +174,7 @@ async fn a_name_that_is_taken_on_one_node_leaves_no_other_key_there() {
 
 /// The bug: nobody had the other name, and nobody could have it for an hour.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_that_was_lost_before_it_was_left_leaves_no_name_taken() {
+async fn leave_after_a_loss_frees_all_names() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let guard = redlock.lock_all(["a", "b"]).await.unwrap();

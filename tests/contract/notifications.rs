@@ -17,7 +17,7 @@ use crate::waiting::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_queues_node_may_die_hang_and_come_back() {
+async fn waiting_survives_a_dead_hung_or_returning_queue_node() {
     let cluster = servers(5);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
@@ -84,7 +84,7 @@ async fn a_queue_follows_its_node() {
 /// Without notifications, forbidden by an ACL or impossible without RESP3, waiting is slower, but nothing
 /// else happens.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_calls_it_goes_by_timers() {
+async fn waiters_poll_without_notifications() {
     let old = LocalCluster::builder().directive("rename-command", "HELLO \"\"");
     let old = old.start().unwrap();
     goes_by_timers(&old, builder(&old), "no RESP3").await;
@@ -120,7 +120,7 @@ async fn goes_by_timers(cluster: &LocalCluster, settings: RedlockBuilder, why: &
 
 /// The bug: whoever had just had the lock tried again sooner than those who waited, and had it again and again.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_calls_each_has_its_turn() {
+async fn every_waiter_gets_a_turn_without_notifications() {
     const LOCKS: usize = 30;
     // As Redis 7 makes a new user.
     let user = "default on nopass ~* resetchannels +@all";
@@ -150,7 +150,7 @@ async fn without_calls_each_has_its_turn() {
 
 /// On one thread, because its log lines are counted.
 #[tokio::test]
-async fn that_calls_do_not_work_is_said_once() {
+async fn unavailable_notifications_are_logged_once() {
     let complaints = Lines::with("nodes cannot notify waiters");
     let _listening = complaints.listen();
     let deaf = LocalCluster::builder().directive("rename-command", "SUBSCRIBE \"\"");

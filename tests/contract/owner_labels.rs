@@ -39,7 +39,7 @@ async fn every_kind_of_lock_shows_its_own_label() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn errors_name_the_label_and_know_a_lock_of_their_own_client() {
+async fn errors_name_the_label_and_recognize_the_clients_own_lock() {
     let cluster = InProcessCluster::new();
     let holder = cluster.connect().await;
     let other = cluster.connect().await;
@@ -56,7 +56,7 @@ async fn errors_name_the_label_and_know_a_lock_of_their_own_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_left_keeps_its_label() {
+async fn leave_keeps_the_label() {
     let redlock = InProcessCluster::new().connect().await;
     let guard = redlock.lock("report").owner(USER).await.unwrap();
     guard.leave(Duration::from_secs(60)).await.unwrap();

@@ -23,7 +23,7 @@ async fn with_prefix(cluster: &LocalCluster, prefix: &str) -> Redlock {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_of_different_prefixes_do_not_exclude_each_other_and_those_of_one_key_do() {
+async fn locks_conflict_only_if_their_prefixed_keys_are_equal() {
     let cluster = servers(3);
     let plain = client(&cluster).await;
     let app = with_prefix(&cluster, "app:").await;
@@ -80,7 +80,7 @@ async fn tokens_of_a_key_grow_whatever_prefixes_its_clients_use() {
 /// The bug: with a queue for each prefix, a release notified only waiters of its own prefix, and the others
 /// found out after a second.
 #[tokio::test(flavor = "multi_thread")]
-async fn waiters_of_a_key_stand_in_one_queue_whatever_their_prefix() {
+async fn waiters_of_a_key_share_a_queue_across_prefixes() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let plain = client(&cluster).await;
@@ -98,7 +98,7 @@ async fn waiters_of_a_key_stand_in_one_queue_whatever_their_prefix() {
 /// The bug: the prefix `app:` kept its tokens in `app:redlock-quorum:fences`. A lock of that name without a
 /// prefix made all tokens impossible.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_client_can_lock_what_another_one_keeps_for_itself() {
+async fn no_client_can_lock_another_clients_internal_keys() {
     let cluster = servers(3);
     let plain = client(&cluster).await;
     let mut guards = Vec::new();
@@ -128,7 +128,7 @@ async fn no_client_can_lock_what_another_one_keeps_for_itself() {
 /// A node's record concerns the node. A new prefix neither makes the node new, nor are leases under it unknown to
 /// others.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_nodes_record_is_that_of_all_prefixes() {
+async fn all_prefixes_share_the_node_record() {
     let cluster = servers(3);
     let with_leases_of = |ttl| builder(&cluster).ttl(ttl).max_ttl(ttl);
     let [short, long] = [8, 15].map(Duration::from_secs);

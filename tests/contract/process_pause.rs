@@ -12,8 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::keep_alive::keeper_of;
 use crate::support::{client, give_back, on_one_thread, own_process, runtime, servers, value};
 
-const TEST: &str =
-    "process_pause::a_process_that_was_stopped_learns_at_its_first_step_that_it_has_lost";
+const TEST: &str = "process_pause::a_paused_process_sees_its_loss_immediately_on_resume";
 /// The environment variable with the nodes, when the test starts itself as the client.
 const NODES: &str = "REDLOCK_TEST_STOPPED_NODES";
 /// The environment variable with a file that exists once the other client has acquired its locks.
@@ -27,7 +26,7 @@ const READY: &str = "both are held";
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[test]
-fn a_process_that_was_stopped_learns_at_its_first_step_that_it_has_lost() {
+fn a_paused_process_sees_its_loss_immediately_on_resume() {
     match std::env::var(NODES) {
         Ok(nodes) => hold(&nodes, Path::new(&std::env::var(TAKEN).unwrap())),
         Err(_) => stop_and_let_go_on(),

@@ -72,7 +72,7 @@ impl Subscriber for Lines {
 /// The bug: the client reconnected at once to a peer that accepts, greets and closes: 1,586 times in 5 s with
 /// 3,405 log lines.
 #[tokio::test]
-async fn a_node_that_comes_and_goes_is_met_ever_more_rarely_and_told_of_once() {
+async fn a_flapping_node_is_retried_with_backoff_and_logged_once() {
     let lines = Lines::with("");
     let _listening = lines.listen();
     let cluster = servers(3);
@@ -114,7 +114,7 @@ pub(crate) fn kill_connections(cluster: &LocalCluster, node: usize) {
 /// The bug: each command that might still arrive from an abandoned connection was released by a command of
 /// its own, every second for a whole TTL.
 #[tokio::test(flavor = "multi_thread")]
-async fn many_stray_releases_are_few_commands() {
+async fn stray_releases_are_batched() {
     // With the bug as many commands a second, far above the bars below.
     const STRAYS_MIN: u64 = 1_000;
     let linked = Linked::new(servers(3), 1).unwrap();
@@ -166,7 +166,7 @@ async fn many_stray_releases_are_few_commands() {
 /// The bug: a client that was refused half way through its first look had loaded its scripts already. All others took the
 /// server for one that had lost its locks, and waited for 22 s.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_gives_up_half_way_leaves_a_server_that_votes_at_once() {
+async fn an_aborted_handshake_causes_no_quarantine() {
     let volatile = LocalCluster::builder().durability(Durability::Volatile);
     let cluster = volatile.nodes(1).undeclared().start().unwrap();
     eventually(SLACK, "it is older than any lease", || {
@@ -187,7 +187,7 @@ async fn a_client_that_gives_up_half_way_leaves_a_server_that_votes_at_once() {
 /// All services start at once. The bugs: each client loaded all scripts, and opened two more connections to see whether the
 /// address leads to several masters.
 #[tokio::test(flavor = "multi_thread")]
-async fn of_many_clients_few_do_what_one_can_do_for_all() {
+async fn few_of_many_clients_repeat_shared_startup_work() {
     const CLIENTS: u64 = 50;
     let cluster = servers(1);
     drop(client(&cluster).await);
@@ -201,7 +201,7 @@ async fn of_many_clients_few_do_what_one_can_do_for_all() {
 /// A server that is busy with others, or hangs for a while. The bug: each client connected anew every second, and the server
 /// had to answer all of these connections.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_answers_late_is_connected_to_once() {
+async fn a_slow_server_gets_only_one_connection() {
     let cluster = servers(1);
     let before = calls(&cluster, 0, "hello");
     cluster.pause(0).unwrap();

@@ -14,7 +14,7 @@ use crate::support::{
 
 /// The bug: the keeper ended with a lease that was released, but slept on for ever after one that was lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_keeper_ends_with_its_last_lease_however_that_ends() {
+async fn renewer_exits_when_its_last_lease_ends_for_any_reason() {
     let cluster = servers(3);
     let redlock = keeper(&cluster).await;
     all_up(&redlock).await;
@@ -40,7 +40,7 @@ async fn the_keeper_ends_with_its_last_lease_however_that_ends() {
 /// The bug: the keeper ran where the first lock was acquired, and ended with that runtime. The leases of
 /// other runtimes were no longer renewed, and nobody learned of their end.
 #[test]
-fn the_keeper_outlives_the_runtime_of_the_first_lock() {
+fn renewer_outlives_the_runtime_of_the_first_lock() {
     let cluster = servers(3);
     let home = runtime();
     let guest = runtime();
@@ -58,7 +58,7 @@ fn the_keeper_outlives_the_runtime_of_the_first_lock() {
 /// The bug: the first renewal was due a part of the TTL after the lock was acquired. A lease counts from its
 /// request, so a lease that took long to acquire was over by then.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_was_slow_to_win_is_renewed_in_time() {
+async fn a_slowly_acquired_lease_is_renewed_in_time() {
     let cluster = servers(3);
     let ttl = Duration::from_secs(20);
     let delay = Duration::from_millis(15_700);
@@ -133,7 +133,7 @@ fn shutdown_waits_for_as_long_as_nodes_answer() {
 /// The loss is announced at once, although the extension itself waits for nodes that may still extend.
 /// The bug: the loss was announced only when the extension gave up.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_that_an_extension_brings_to_light_is_told_at_once() {
+async fn a_loss_found_by_an_extension_is_reported_at_once() {
     let cluster = servers(3);
     plant(&cluster, 0, KEY);
     let patient = builder(&cluster).node_timeout(LONG / 2);
@@ -154,7 +154,7 @@ async fn a_loss_that_an_extension_brings_to_light_is_told_at_once() {
 
 /// A loss includes the reasons of the nodes that did not renew, not only the fact.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_says_what_the_nodes_said() {
+async fn a_loss_includes_the_node_replies() {
     let cluster = servers(3);
     let redlock = keeper(&cluster).await;
     let guard = hold(&redlock).await;

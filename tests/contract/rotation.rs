@@ -65,7 +65,7 @@ async fn outlives_its_ttl(redlock: &Redlock, guard: Guard) {
 /// The bug: the file was read only once, with the settings.
 #[cfg(feature = "config")]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_password_in_its_file_keeps_what_is_held() {
+async fn password_file_rotation_keeps_held_locks() {
     let cluster = cluster();
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("redlock.toml");
@@ -267,7 +267,7 @@ async fn cluster_members_share_one_provider_call() {
 /// The bug: the files for TLS were read only once. Here a new CA issues new certificates for both sides.
 #[cfg(feature = "tls")]
 #[tokio::test(flavor = "multi_thread")]
-async fn new_certificates_in_their_files_keep_what_is_held() {
+async fn certificate_file_rotation_keeps_held_locks() {
     let old = Authority::new("old");
     let new = Authority::new("new");
     let servers = LocalCluster::builder().tls(old.issue("127.0.0.1", Validity::Now));

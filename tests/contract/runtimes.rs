@@ -51,7 +51,7 @@ const ADVICE: &str = "connect once in each runtime";
 
 /// The bug: the keeper lived in the client's runtime, and `lost`, the token and `run` were silent for ever.
 #[test]
-fn leases_end_with_the_runtime_of_their_client_and_everybody_is_told() {
+fn runtime_shutdown_ends_leases_and_notifies_holders() {
     let cluster = servers(3);
     let (home, guest, redlock) = scene(&cluster);
     let watched = hold(&guest, &redlock, "watched");
@@ -86,7 +86,7 @@ fn leases_end_with_the_runtime_of_their_client_and_everybody_is_told() {
 /// A runtime on one thread runs only while something blocks on it. The bug: the keeper's timer stopped with
 /// it.
 #[test]
-fn a_deadline_is_told_while_the_runtime_of_the_client_stands_still() {
+fn expiry_is_reported_while_the_client_runtime_is_blocked() {
     let cluster = servers(3);
     let home = on_one_thread();
     let redlock = home.block_on(client(&cluster));
@@ -110,7 +110,7 @@ fn a_deadline_is_told_while_the_runtime_of_the_client_stands_still() {
 
 /// As a function without a server of its own, between two calls. The bug: from then on each single attempt failed.
 #[test]
-fn a_single_attempt_succeeds_after_the_runtime_stood_still() {
+fn a_single_attempt_succeeds_after_the_runtime_was_blocked() {
     let cluster = servers(3);
     let home = on_one_thread();
     let redlock = home.block_on(client(&cluster));
@@ -121,7 +121,7 @@ fn a_single_attempt_succeeds_after_the_runtime_stood_still() {
 
 /// The bug: the client waited for a look at its nodes, at which nobody looks any more.
 #[test]
-fn a_client_can_be_asked_long_after_its_runtime_has_ended() {
+fn a_client_can_be_queried_long_after_runtime_shutdown() {
     let cluster = servers(3);
     let (home, guest, redlock) = scene(&cluster);
     let lock = redlock.token_lock(KEY).unwrap();
@@ -178,7 +178,7 @@ fn a_client_whose_runtime_has_ended_says_so() {
 
 /// All operations that are under way end with the runtime.
 #[test]
-fn what_is_under_way_ends_with_the_runtime() {
+fn pending_operations_end_with_the_runtime() {
     let cluster = servers(3);
     let other = runtime();
     let holder = other.block_on(client(&cluster));

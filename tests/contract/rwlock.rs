@@ -33,7 +33,7 @@ const INTENT: &str = "redlock-quorum:intent:job";
 /// while the next one waited. Where only some nodes had been told, a reader was notified instead of the
 /// writer, and denied.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_that_leaves_lets_nobody_in_while_another_one_waits() {
+async fn a_leaving_writer_admits_no_reader_while_another_writer_waits() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
@@ -57,7 +57,7 @@ async fn a_writer_that_leaves_lets_nobody_in_while_another_one_waits() {
 
 /// The bug: the next writer of the process slept on, and new readers came in meanwhile.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_that_gives_up_is_followed_by_one_that_keeps_readers_out() {
+async fn next_writer_blocks_readers_after_the_first_cancels() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let reader = redlock.lock_shared("job").await.unwrap();
@@ -115,7 +115,7 @@ async fn a_writer_becomes_a_reader_without_a_gap() {
 /// The bug: the third node's grant came too late to be counted. When the writer had become a reader and
 /// another node forgot it, the lease was lost, although two nodes had it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_that_becomes_a_reader_counts_on_every_node_that_has_it() {
+async fn a_downgrade_counts_on_every_node_that_has_the_key() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     cluster.pause(2).unwrap();
@@ -147,7 +147,7 @@ async fn a_writer_that_becomes_a_reader_counts_on_every_node_that_has_it() {
 
 /// A reader that has died keeps writers out for its own TTL, and not for that of one that has left.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_key_lives_as_long_as_the_last_reader_that_is_left() {
+async fn key_expires_with_the_last_remaining_reader() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let ttl = SLACK * 2;
@@ -187,7 +187,7 @@ async fn readers_need_no_more_permissions() {
 /// Readers that come and go without a moment in which nobody reads. The bug: whoever wanted the lock alone
 /// without being a writer by name waited for ever. Where nodes may not notify clients, there is no line.
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_who_waits_to_be_alone_keeps_new_readers_out() {
+async fn every_exclusive_waiter_blocks_new_readers() {
     for channels in ["&*", "resetchannels"] {
         let cluster = servers(NODES);
         set_user(&cluster, &[channels]);
@@ -226,7 +226,7 @@ async fn everybody_who_waits_to_be_alone_keeps_new_readers_out() {
 /// The bug: the node took the reader for a new one, and kept it out. With the next node that lost its data,
 /// the reader lost its lock, although never more than one node was down.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_comes_back_to_a_node_while_a_writer_waits() {
+async fn a_readers_key_is_restored_while_a_writer_waits() {
     let cluster = servers(NODES);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
     let other = client(&cluster).await;

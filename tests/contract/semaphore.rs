@@ -65,7 +65,7 @@ async fn the_number_of_permits_may_change_while_clients_are_at_work() {
 /// The first in the queue has no use for the fourth slot, and the next one does. The bug: the fourth slot
 /// stayed free until somebody looked.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slot_beyond_the_permits_of_the_first_waiter_is_for_the_next() {
+async fn a_slot_beyond_the_first_waiters_permits_goes_to_the_next() {
     let cluster = servers(NODES);
     let holder = client(&cluster).await;
     let mut held = Vec::new();
@@ -93,7 +93,7 @@ async fn a_slot_beyond_the_permits_of_the_first_waiter_is_for_the_next() {
 /// began to wait and won that permit. Meanwhile another one was released and handed to this task, and the
 /// second process slept beside it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_permit_is_not_forgotten_with_who_has_won_another_one() {
+async fn a_permit_handed_to_a_waiter_that_already_has_one_is_passed_on() {
     let linked = Linked::new(servers(NODES), 2).unwrap();
     let ours = client_of(linked.urls(0)).await;
     let theirs = client_of(linked.urls(1)).await;

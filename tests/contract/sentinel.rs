@@ -165,7 +165,7 @@ async fn a_failover_is_followed_and_the_new_master_is_in_quarantine() {
 /// The old master is alive and believes itself to be the master, but the sentinels get no answer from it and
 /// have promoted another server. Our connection still works.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_was_replaced_is_left_although_it_answers() {
+async fn a_replaced_master_is_abandoned_although_it_responds() {
     let service = Service::start();
     let redlock = service.client().connect().await.unwrap();
     votes_after_failover(&redlock).await;
@@ -295,7 +295,7 @@ async fn sentinels_and_masters_are_reached_over_tls_with_credentials_of_their_ow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_sentinels_refuse_is_told() {
+async fn sentinel_refusals_are_reported() {
     let service = Service::with(two(), |sentinels| {
         sentinels.directive("requirepass", "for-sentinels")
     });
@@ -337,7 +337,7 @@ async fn what_sentinels_refuse_is_told() {
 
 /// The sentinels are listed as nodes. The bug: reported as an "unexpected answer", perhaps from a proxy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sentinel_itself_is_no_node() {
+async fn a_sentinel_is_refused_as_a_node() {
     let service = Service::start();
     let redlock = client(&service.sentinels).await;
     let error = no_quorum(try_lock(&redlock, KEY).await);
@@ -347,7 +347,7 @@ async fn a_sentinel_itself_is_no_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_password_of_the_sentinels_is_asked_for() {
+async fn a_rotated_sentinel_password_is_fetched() {
     let rule = "asker on >one -@all +sentinel|master";
     let service = Service::with(two(), |sentinels| sentinels.directive("user", rule));
     let password = Arc::new(Mutex::new("one"));

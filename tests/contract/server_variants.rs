@@ -17,7 +17,7 @@ const KEY: &str = "job";
 
 /// Settings that change a server's description of itself, each with what the server needs to support it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_says_more_of_itself_votes_as_well() {
+async fn a_server_with_extended_self_description_votes() {
     for (key, value) in [
         ("extended-redis-compatibility", "yes"),
         ("availability-zone", "eu-1a:redis_mode:cluster"),
@@ -150,7 +150,7 @@ fn known(builder: LocalClusterBuilder) -> Option<LocalCluster> {
 
 /// The bug: reported as "unreachable", with advice about address, port and firewall.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_too_many_clients_is_told_as_that() {
+async fn a_server_at_its_client_limit_is_reported() {
     let cluster = servers(1);
     run(&cluster, 0, &["CONFIG", "SET", "maxclients", "1"]);
     let occupant = occupant(cluster.port(0)).await;

@@ -20,7 +20,7 @@ const PASSWORD_IN_URL: &str = "s3cret%40pass%2Fword";
 const WRONG: &str = "hunter2isWrong";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_opens_and_a_wrong_one_is_told_without_being_shown() {
+async fn correct_password_connects_and_a_wrong_one_is_reported_masked() {
     let guarded = LocalCluster::builder().directive("requirepass", PASSWORD);
     let cluster = guarded.start().unwrap();
     let redlock = client_of(with_credentials(&cluster, &format!(":{PASSWORD_IN_URL}"))).await;
@@ -124,7 +124,7 @@ fn is_refused(votes: &Votes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_memory_refuses_new_locks_and_lets_old_ones_go() {
+async fn a_full_server_refuses_new_locks_and_allows_releases() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let guard = redlock.lock(KEY).await.unwrap();
@@ -192,7 +192,7 @@ async fn a_replica_has_no_vote() {
 
 /// rslock: `["ab", "c"]` and `["a", "bc"]` share one key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_is_the_key_whatever_it_contains() {
+async fn any_name_is_used_verbatim_as_the_key() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let longest = "x".repeat(512);
@@ -238,7 +238,7 @@ async fn a_name_is_the_key_whatever_it_contains() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_of_its_own_is_a_name_space_of_its_own() {
+async fn each_database_is_a_separate_namespace() {
     let cluster = servers(3);
     let urls = |db: u8| [0, 1, 2].map(|node| format!("{}/{db}", cluster.url(node)));
     // A declaration concerns a database, because the record is stored there.
@@ -267,7 +267,7 @@ async fn a_database_of_its_own_is_a_name_space_of_its_own() {
 /// redlock-rs and rslock write 20 random bytes. The bug: a person who inspected such a lock read that the
 /// node did not answer.
 #[tokio::test(flavor = "multi_thread")]
-async fn values_that_are_no_text_are_shown_and_removed() {
+async fn binary_values_are_shown_and_removed() {
     let cluster = servers(3);
     let plant = |node, value| {
         let script = format!("return redis.call('SET', KEYS[1], '{value}', 'PX', 60000)");

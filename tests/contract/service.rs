@@ -13,7 +13,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_tells_of_its_lock_and_keeps_nothing() {
+async fn a_lease_handle_observes_the_lock_without_holding_it() {
     let cluster = servers(3);
     let redlock = keeper(&cluster).await;
     let guard = hold(&redlock).await;
@@ -51,7 +51,7 @@ async fn a_holder_may_cancel_its_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_that_is_left_is_free_after_its_time() {
+async fn a_lock_is_free_after_its_leave_time() {
     let cluster = servers(3);
     let redlock = keeper(&cluster).await;
     // Keys that are gone before this time were released.
@@ -86,7 +86,7 @@ async fn a_lock_that_is_left_is_free_after_its_time() {
 
 /// The number of permits is a key that all holders share.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_permit_that_is_left_ends_alone() {
+async fn leaving_a_permit_does_not_affect_other_permits() {
     let cluster = servers(1);
     let redlock = client(&cluster).await;
     let first = redlock.permit("exports", 2).await.unwrap();
@@ -149,7 +149,7 @@ async fn a_client_in_a_static_connects_at_its_first_use() {
 
 #[cfg(feature = "serde")]
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_service_reports_can_be_written() {
+async fn status_types_are_serializable() {
     let cluster = servers(1);
     let redlock = keeper(&cluster).await;
     let guard = hold(&redlock).await;
@@ -172,7 +172,7 @@ async fn what_a_service_reports_can_be_written() {
 /// The bug: the first lock future kept the first look at the nodes for itself, and when nobody polled it any more,
 /// every other lock of the client waited for ever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_future_that_nobody_polls_keeps_no_other_waiting() {
+async fn an_unpolled_lock_future_blocks_no_other_waiter() {
     let cluster = servers(3);
     let redlock = builder(&cluster).connect_lazy().unwrap();
     let mut parked = std::pin::pin!(redlock.lock("parked").into_future());

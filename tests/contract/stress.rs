@@ -25,7 +25,7 @@ const RUNS: Duration = Duration::from_secs(10);
 const FAULTY_MAX: usize = 2;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn faults_at_random_break_nothing_and_leave_nothing() {
+async fn random_faults_cause_no_violation_or_leak() {
     let mut random = random_from_environment();
     let cluster = Arc::new(servers(NODES));
     let mut clients = Vec::new();

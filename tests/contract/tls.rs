@@ -26,7 +26,7 @@ fn trusting(cluster: &LocalCluster, authority: &Authority) -> RedlockBuilder {
 
 /// Monitoring hears of a certificate before nobody can connect any more.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_times_of_all_certificates_are_known() {
+async fn validity_periods_of_all_certificates_are_known() {
     let authority = Authority::new("ours");
     let cluster = cluster(1, authority.issue(ADDRESS, Validity::Ending));
     let redlock = trusting(&cluster, &authority).connect().await.unwrap();
@@ -201,7 +201,7 @@ async fn each_failure_has_a_reason_of_its_own() {
 
 /// Both mismatches: a client without TLS, and a server without TLS.
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_and_no_tls_do_not_meet() {
+async fn a_tls_mismatch_fails_in_both_directions() {
     let authority = Authority::new("ours");
     let secured = cluster(1, authority.issue(ADDRESS, Validity::Now));
     let plain = servers(1);

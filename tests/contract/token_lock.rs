@@ -15,7 +15,7 @@ const KEY: &str = "import";
 /// A workflow releases its lock. Then all nodes crash, and load snapshots from before the release. The bug: a late
 /// step of the workflow extended the lock, beside the next holder.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_released_token_that_snapshots_bring_back_extends_nothing() {
+async fn a_released_token_restored_from_snapshots_cannot_extend() {
     let volatile = LocalCluster::builder().durability(Durability::Volatile);
     let cluster = volatile.start().unwrap();
     let redlock = client(&cluster).await;
@@ -149,7 +149,7 @@ async fn a_lock_that_is_gone_is_lost_while_a_node_is_down() {
 /// The keys of attempts that have died, each on fewer nodes than a quorum. The bug of most libraries:
 /// "taken", though nobody has the lock.
 #[tokio::test]
-async fn a_lock_that_nobody_holds_is_not_taken() {
+async fn minority_keys_are_not_reported_as_a_holder() {
     let cluster = servers(3);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
@@ -163,7 +163,7 @@ async fn a_lock_that_nobody_holds_is_not_taken() {
 }
 
 #[tokio::test]
-async fn silent_nodes_leave_it_open_who_holds_a_lock() {
+async fn silent_nodes_make_the_holder_unknown() {
     let cluster = servers(5);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
@@ -227,7 +227,7 @@ async fn a_late_roll_back_removes_no_lock_of_the_same_value() {
 /// Two of three nodes are down while another process releases a lock by its value. The bug: their failures ended the round
 /// before the third node had named the token, so that nothing was repeated, and the lock stayed taken.
 #[tokio::test]
-async fn a_release_by_value_goes_on_where_nodes_were_down() {
+async fn a_release_by_value_is_retried_on_nodes_that_were_down() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();

@@ -90,7 +90,7 @@ async fn locks_are_kept_while_the_memory_of_all_nodes_is_full() {
 /// The bug: clients waited for a node that could not be told anything before they believed another node that had
 /// restarted, for good.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_nobody_may_write_to_delays_no_other() {
+async fn a_read_only_node_delays_no_other_node() {
     let cluster = servers(3);
     let redlock = leases_of(TTL)
         .nodes(cluster.urls())
@@ -110,7 +110,7 @@ async fn a_node_that_nobody_may_write_to_delays_no_other() {
 /// The bug: a client that could not reach the node went on naming the server that had been there, and the
 /// others took their own for a stranger, for good.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_cannot_reach_a_wiped_node_bars_it_for_nobody() {
+async fn a_client_that_cannot_reach_a_wiped_node_does_not_exclude_it_for_others() {
     let linked = Linked::new(servers(3), 1).unwrap();
     let cluster = linked.nodes();
     let far = leases_of(TTL)
@@ -133,7 +133,7 @@ async fn a_client_that_cannot_reach_a_wiped_node_bars_it_for_nobody() {
 /// The bug: the restarted client did not know the id of the dead node. So the nodes had two changes of the
 /// list, of which nobody ended the first.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_may_die_while_the_node_list_changes_and_a_client_be_restarted() {
+async fn a_membership_change_survives_a_node_death_and_a_client_restart() {
     let ttl = Duration::from_secs(1);
     let cluster = servers(5);
     let old = cluster.urls()[..3].to_vec();
@@ -190,7 +190,7 @@ async fn a_lease_ends_when_its_client_cannot_be_announced() {
 /// bug: the client's key was restored on the new server and counted, and after a partition there were two
 /// holders.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_does_not_move_on_to_a_server_that_others_do_not_use() {
+async fn a_lease_does_not_migrate_to_a_server_that_others_do_not_use() {
     let cluster = servers(4);
     let moving = Address::of(&[cluster.port(0)]).await;
     let cut = Address::of(&[cluster.port(1)]).await;
@@ -216,7 +216,7 @@ async fn a_lease_does_not_move_on_to_a_server_that_others_do_not_use() {
 /// The bug: each of them sent its command to every node again and again, and then a release, and none
 /// recovered.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crowd_that_waits_for_a_quarantine_sends_nothing() {
+async fn waiters_send_nothing_during_a_quarantine() {
     let cluster = servers(3);
     let redlock = leases_of(TTL).nodes(cluster.urls()).max_wait(LONG);
     let redlock = redlock.connect().await.unwrap();

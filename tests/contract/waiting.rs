@@ -124,7 +124,7 @@ pub(crate) async fn contend<'a>(
 
 /// pottery, node-redlock: retry storms.
 #[tokio::test(flavor = "multi_thread")]
-async fn many_that_wait_ask_for_nothing() {
+async fn many_waiters_cause_no_retry_storm() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
@@ -168,7 +168,7 @@ fn asked(cluster: &LocalCluster) -> u64 {
 /// A single waiter that was forgotten would sleep for longer than all waits may take. Notifications are also
 /// cheap.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_calls_a_waiter_in_another_process() {
+async fn a_release_notifies_a_waiter_in_another_process() {
     let cluster = servers(5);
     let clients = join_all((0..4).map(|_| client(&cluster))).await;
     // The first release may notify nobody, because nobody knows yet that the lock is contended.
@@ -208,7 +208,7 @@ async fn a_free_lock_is_taken_soon_when_the_holder_and_the_next_clients_have_die
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_wait_in_line_counts_and_its_end_says_why() {
+async fn queue_time_counts_toward_max_wait_and_the_error_has_the_cause() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
@@ -256,7 +256,7 @@ async fn a_hand_over_leaves_nobody_in_the_queue() {
 
 /// The bug: a client that was connected while a node got another id chose the queue node by the old one.
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_that_met_a_node_under_two_ids_wait_in_one_queue() {
+async fn clients_that_saw_a_node_under_two_ids_share_a_queue() {
     let cluster = servers(3);
     let early = client(&cluster).await;
     let record = "redlock-quorum:node";
@@ -283,7 +283,7 @@ async fn clients_that_met_a_node_under_two_ids_wait_in_one_queue() {
 /// The bug: whoever waited on a node with a key that nobody released there slept beside a lock that was free
 /// on all others.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_is_left_on_one_node_keeps_nobody_waiting() {
+async fn a_stray_key_on_one_node_blocks_no_waiter() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let other = client(&cluster).await;

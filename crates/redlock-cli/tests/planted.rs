@@ -64,17 +64,17 @@ fn assert_found(fault: &str, kind: &str) {
 }
 
 #[test]
-fn without_the_restart_guard_nodes_that_forget_let_two_in() {
+fn without_the_restart_guard_state_loss_allows_two_holders() {
     assert_found("no-restart-guard", "overlap");
 }
 
 #[test]
-fn without_the_clock_guard_clocks_that_jump_let_two_in() {
+fn without_the_clock_guard_clock_jumps_allow_two_holders() {
     assert_found("no-clock-guard", "overlap");
 }
 
 #[test]
-fn without_drift_a_fast_clock_lets_two_in() {
+fn without_drift_a_fast_clock_allows_two_holders() {
     assert_found("no-drift", "overlap");
 }
 

@@ -49,7 +49,7 @@ struct Pair {
 const WATCHER: usize = 2;
 
 #[test]
-fn both_servers_answer_the_same() {
+fn simulated_and_real_server_reply_identically() {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
     let seeds = number("SIM_SEED").map_or(0..SEEDS, |seed| seed..seed + 1);
     for seed in seeds {
@@ -373,7 +373,7 @@ fn command(random: &mut Random) -> Request {
 /// Every field that the simulated server tells is told by a real one as well, and as many say the same on a
 /// new server.
 #[test]
-fn both_servers_describe_themselves_in_the_same_words() {
+fn simulated_and_real_server_report_the_same_facts() {
     let mut pair = Pair::start();
     let real = pair.cluster.command(0, &["INFO"]).unwrap();
     let real = real.text().unwrap();

@@ -85,7 +85,7 @@ fn a_restart_keeps_what_the_disk_has() {
 }
 
 #[test]
-fn what_was_removed_in_the_last_second_is_back() {
+fn a_crash_undoes_deletions_of_the_last_second() {
     let mut server = server(Persistence::EverySec);
     tell(&mut server, "SET lock token PX 60000", at(0));
     tell(&mut server, "DEL lock", at(5_000));
@@ -95,7 +95,7 @@ fn what_was_removed_in_the_last_second_is_back() {
 }
 
 #[test]
-fn a_saved_copy_is_put_back() {
+fn a_backup_can_be_restored() {
     let mut server = server(Persistence::Always);
     tell(&mut server, "SET old 1", at(0));
     let saved = server.snapshot();
@@ -133,7 +133,7 @@ fn a_crash_ends_connections_and_forgets_scripts() {
 }
 
 #[test]
-fn a_promoted_replica_lacks_the_last_writes_and_remembers_whom_it_copied() {
+fn a_promoted_replica_lacks_the_last_writes_and_remembers_its_master() {
     let mut master = server(Persistence::Always);
     tell(&mut master, "SET early 1", at(0));
     let mut replica = master.attach_replica("b", at(0));

@@ -16,7 +16,7 @@ use rustix::process::{Pid, test_kill_process};
 const KEEP: &str = "REDLOCK_TEST_KEEPS_A_CLUSTER";
 
 #[test]
-fn every_node_is_a_master_of_its_own() {
+fn every_node_is_an_independent_master() {
     let cluster = LocalCluster::start(3).unwrap();
     assert_eq!(cluster.len(), 3);
     for node in 0..3 {
@@ -48,7 +48,7 @@ fn keys_leaves_out_internal_ones() {
 }
 
 #[test]
-fn a_restart_keeps_or_loses_data_as_it_is_told() {
+fn a_restart_keeps_or_loses_data_as_requested() {
     let cluster = LocalCluster::start(3).unwrap();
     let url = cluster.url(1);
     cluster.command(1, &["SET", "key", "1"]).unwrap();
@@ -142,7 +142,7 @@ fn faults_may_be_repeated_and_combined() {
 }
 
 #[test]
-fn a_node_that_ends_by_itself_is_stopped() {
+fn a_node_that_exits_counts_as_stopped() {
     let cluster = LocalCluster::start(1).unwrap();
     let pid = cluster.pid(0).unwrap();
     assert!(matches!(

@@ -93,7 +93,7 @@ fn every_nemesis_of_linked_local_nodes_is_applied_and_healed() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_with_the_reason() {
+fn an_unsupported_nemesis_is_refused_with_a_reason() {
     let cluster = LocalCluster::start(1).unwrap();
     let remote = RemoteNodes::new([cluster.url(0)]).unwrap();
     for nemesis in all() {
@@ -184,7 +184,7 @@ fn seconds(cluster: &LocalCluster, node: usize) -> i64 {
 }
 
 #[test]
-fn memory_that_was_full_has_the_limit_that_it_had() {
+fn healing_full_memory_restores_the_previous_limit() {
     let cluster = LocalCluster::builder()
         .nodes(1)
         .directive("maxmemory", "64mb")
@@ -230,7 +230,7 @@ fn now() -> Instant {
 }
 
 #[test]
-fn ways_get_slow_narrow_and_lossy_and_well_again() {
+fn latency_bandwidth_and_loss_faults_apply_and_heal() {
     let linked = Linked::new(LocalCluster::start(1).unwrap(), 1).unwrap();
     let mut stream = connect(&linked, 0);
     ping(&mut stream).unwrap();
@@ -255,7 +255,7 @@ fn ways_get_slow_narrow_and_lossy_and_well_again() {
 }
 
 #[test]
-fn what_a_cut_holds_up_arrives_when_it_is_mended() {
+fn data_delayed_by_a_partition_arrives_after_healing() {
     let linked = Linked::new(LocalCluster::start(1).unwrap(), 1).unwrap();
     let mut stream = connect(&linked, 0);
     ping(&mut stream).unwrap();

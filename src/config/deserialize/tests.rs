@@ -2,7 +2,7 @@ use super::*;
 use crate::error::SettingOrigin;
 
 #[test]
-fn a_table_is_read_as_a_file_is() {
+fn a_serde_table_parses_like_a_file() {
     let read =
         |text| serde_json::from_str::<RedlockBuilder>(text).map_err(|mistake| mistake.to_string());
     let settings = read(

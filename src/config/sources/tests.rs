@@ -138,7 +138,7 @@ fn every_method_of_the_builder_is_a_setting() {
 }
 
 #[test]
-fn later_sources_win_and_each_value_knows_its_own() {
+fn later_sources_win_and_each_value_records_its_source() {
     let settings =
         toml_of("ttl = \"5s\"\nnode_timeout = \"1s\"\nquorum = 3\n[retry]\nfirst = \"1ms\"")
             .of_environment([
@@ -169,7 +169,7 @@ fn later_sources_win_and_each_value_knows_its_own() {
 }
 
 #[test]
-fn all_mistakes_are_told_at_once_in_the_order_of_the_file() {
+fn all_errors_are_reported_together_in_file_order() {
     let text = "nodes = [\"redis://a\", \"redis://b:x\", { url = \"redis://c\", nme = \"c\" }]\n\
                 tll = \"5s\"\n  quorum = \"two\"\nttl = 10\nmax_wait = \"30\"\nmax_clock_skew = \"0s\"\n";
     assert_eq!(
@@ -187,7 +187,7 @@ fn all_mistakes_are_told_at_once_in_the_order_of_the_file() {
 }
 
 #[test]
-fn what_only_follows_from_a_mistake_is_not_told() {
+fn follow_on_errors_are_suppressed() {
     // The default ttl replaces the wrong one, and the node_timeout is too long for it.
     let wrong_ttl = toml_of("ttl = 60\nmax_ttl = \"2m\"\nnode_timeout = \"20s\"");
     assert_eq!(wrong_ttl.mistakes_told().len(), 1);
@@ -270,7 +270,7 @@ fn passwords_come_from_files_and_the_environment() {
 
 /// What people were told of a wrong port, of `retry.delay`, and of a wrong password.
 #[test]
-fn small_slips_are_forgiven_or_called_by_their_name() {
+fn minor_mistakes_are_tolerated_or_diagnosed() {
     for nodes in [
         "REDLOCK_NODES=redis://a,redis://b,",
         "REDLOCK_NODES=,redis://a, ,redis://b , ,",
@@ -298,7 +298,7 @@ fn small_slips_are_forgiven_or_called_by_their_name() {
 
 /// While the nodes change. The bug: both lists were counted together.
 #[test]
-fn each_list_of_nodes_is_warned_of_by_itself() {
+fn each_node_list_gets_its_own_warnings() {
     for (next, warnings) in [("'redis://d'", 0), ("'redis://d', 'redis://e'", 1)] {
         let [now, next] =
             ["'redis://c'", next].map(|rest| format!("['redis://a', 'redis://b', {rest}]"));
@@ -349,7 +349,7 @@ fn discarding_the_logins_keeps_lost_writes_allowed() {
 
 /// A file as people save and paste it.
 #[test]
-fn a_file_is_read_as_it_was_meant() {
+fn copy_and_paste_artifacts_in_a_file_are_tolerated() {
     let plain = "nodes = ['redis://a', 'redis://b', 'redis://c']\nttl = '5s'\nretry.strategy = 'fixed'\nquorum = 3\n";
     let pasted = plain
         .replace(" = ", "\u{a0}= ")
@@ -385,7 +385,7 @@ fn a_file_is_read_as_it_was_meant() {
 }
 
 #[test]
-fn what_others_put_into_the_environment_is_left_alone() {
+fn unrelated_environment_variables_are_ignored() {
     let others = toml(NODES).of_environment([
         "REDLOCK_CONFIG=x",
         "REDLOCK_RESOURCE=x",
@@ -409,7 +409,7 @@ fn what_others_put_into_the_environment_is_left_alone() {
 /// The order of events: `redlock run --slots` set `REDLOCK_SLOT`, and its command, a client of the
 /// same version, took the variable for a setting and did not start.
 #[test]
-fn a_variable_is_a_mistake_only_if_a_setting_was_meant() {
+fn an_unknown_variable_is_an_error_only_if_it_resembles_a_setting() {
     let unlike = toml(NODES).of_environment([
         "REDLOCK_COLOUR_OF_THE_SHED=red",
         "REDLOCKRUN_SLOT=0",
@@ -433,7 +433,7 @@ fn a_variable_is_a_mistake_only_if_a_setting_was_meant() {
 }
 
 #[test]
-fn variables_may_have_a_prefix_of_ones_own() {
+fn variables_may_have_a_custom_prefix() {
     let given = [
         "BILLING_LOCK_TTL=5s",
         "REDLOCK_TTL=7s",

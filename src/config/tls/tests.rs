@@ -48,7 +48,7 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
 }
 
 #[test]
-fn the_programs_own_provider_is_used() {
+fn applications_crypto_provider_is_used() {
     // All tests of this process then share it.
     CryptoProvider::clone(&crypto_provider())
         .install_default()

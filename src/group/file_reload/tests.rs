@@ -6,7 +6,7 @@ use super::*;
 const LIMIT: Duration = Duration::from_millis(20);
 
 #[tokio::test]
-async fn a_file_that_hangs_holds_up_one_thread_and_is_named() {
+async fn a_hung_file_read_blocks_one_thread_and_is_reported() {
     let started = Arc::new(AtomicUsize::new(0));
     let (go_on, gone_on) = mpsc::channel::<usize>();
     let gone_on = Arc::new(std::sync::Mutex::new(gone_on));

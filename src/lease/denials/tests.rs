@@ -41,7 +41,7 @@ fn keys(keys: &[usize]) -> KeySet {
 }
 
 #[test]
-fn the_first_that_most_nodes_denied_is_waited_for() {
+fn waiter_picks_the_first_resource_with_the_most_denials() {
     let table: [(&[Says], _); 5] = [
         (&[&[(1, "x")], &[(1, "x")]], Some(1)),
         (&[&[(1, "x"), (2, "x")], &[(1, "x"), (2, "x")]], Some(1)),
@@ -58,7 +58,7 @@ fn the_first_that_most_nodes_denied_is_waited_for() {
 }
 
 #[test]
-fn one_resource_notifies_nobody_while_it_is_waited_for() {
+fn rollback_does_not_notify_for_the_awaited_resource() {
     let one = Claim::Exclusive { key: resource("a") };
     assert_eq!(keys_to_notify(&one, &error(&[]).into()), KeySet::EMPTY);
     let no_quorum = LockError::NoQuorum {

@@ -104,7 +104,7 @@ async fn a_leaders_token_names_its_term_whatever_its_clock_says() {
 /// The bug: each attempt that lost a round against others doubled its margin. Two hundred readers
 /// of one name used up the tokens of 85 years within seconds, and nobody could lock that name.
 #[tokio::test(start_paused = true)]
-async fn a_crowd_of_readers_uses_few_more_tokens_than_its_time() {
+async fn concurrent_readers_keep_fencing_tokens_close_to_the_clock() {
     let cluster = InProcessCluster::new();
     cluster.delay(Duration::from_millis(20));
     let clients = join_all((0..10).map(|_| cluster.connect())).await;
@@ -198,7 +198,7 @@ async fn a_clock_that_is_far_off_is_refused() {
 /// The bug: fewer nodes than a quorum judged our clock. With one wrong clock among them, an outage
 /// became a clock error that ended every wait.
 #[tokio::test]
-async fn fewer_nodes_than_a_quorum_have_no_say_about_our_clock() {
+async fn a_minority_of_nodes_cannot_reject_the_client_clock() {
     let cluster = LocalCluster::start(3).unwrap();
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
@@ -222,7 +222,7 @@ async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
 /// The bug: a client remembered the score that an operator removed, and would have written it
 /// again.
 #[tokio::test]
-async fn a_removed_score_is_gone_for_a_client_that_has_met_it() {
+async fn a_client_does_not_rewrite_a_removed_score() {
     const POISON: u64 = 4_503_599_627_370_000;
     let cluster = LocalCluster::start(3).unwrap();
     (0..3).for_each(|node| set_score(&cluster, node, "once", POISON));
@@ -251,7 +251,7 @@ async fn a_score_that_cannot_be_exceeded_is_an_error_that_names_the_repair() {
 
 /// Somebody has set it: removal never does.
 #[tokio::test]
-async fn a_floor_that_cannot_be_exceeded_is_named_as_well() {
+async fn an_unexceedable_floor_is_named_in_the_error() {
     const FLOOR: &str = "redlock-quorum:floor";
     let cluster = LocalCluster::start(3).unwrap();
     let redlock = connect(&cluster, 0).await;
@@ -292,7 +292,7 @@ async fn the_repair_that_an_error_names_works_on_a_redis_cluster() {
 
 /// The floors are above the clocks, as after all clocks have gone back.
 #[tokio::test]
-async fn a_client_that_has_met_a_floor_exceeds_it_at_once() {
+async fn a_client_that_has_seen_a_floor_exceeds_it_at_once() {
     let cluster = LocalCluster::start(3).unwrap();
     let floor = SystemEnv.wall_micros() + 60 * 60 * SECOND;
     (0..3).for_each(|node| set_score(&cluster, node, "redlock-quorum:floor", floor));
@@ -336,7 +336,7 @@ async fn release_and_extension_leave_the_token_alone() {
 /// week. The next lock of that name got a lower token.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_client_and_a_node_that_agree_on_a_wrong_time_forget_no_token() {
+async fn a_wrong_time_shared_by_client_and_node_removes_no_score() {
     const STEP: u64 = 8 * 24 * 60 * 60;
     // The quarantines of stepped clocks and wiped nodes last for as long as the longest lease.
     const TTL: Duration = Duration::from_secs(5);
@@ -375,7 +375,7 @@ async fn a_client_and_a_node_that_agree_on_a_wrong_time_forget_no_token() {
 
 /// The bug: one node that agreed with the client was enough to remove tokens.
 #[tokio::test]
-async fn old_tokens_are_forgotten_once_a_quorum_of_nodes_is_met() {
+async fn old_scores_are_removed_once_a_quorum_is_seen() {
     const RETENTION: u64 = 2 * 60 * 60;
     let cluster = LocalCluster::start(3).unwrap();
     let oldest = SystemEnv.wall_micros() - RETENTION * SECOND;
@@ -444,7 +444,7 @@ async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
 /// Removal catches up with the tokens that become old. If it rests for ten seconds then, the names
 /// of this time are left.
 #[tokio::test(start_paused = true)]
-async fn names_that_are_used_once_leave_nothing() {
+async fn single_use_names_leave_no_scores() {
     const NAMES: usize = 1000;
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;

@@ -2,7 +2,7 @@ use super::*;
 
 /// A thousand waits for one quarantine logged a thousand lines.
 #[test]
-fn a_quarantine_is_told_by_one_of_those_who_wait() {
+fn only_one_waiter_logs_a_quarantine() {
     let told = LogLimiter::default();
     let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
     let lines = |second| (0..1000).filter(|_| told.should_log(at(second))).count();

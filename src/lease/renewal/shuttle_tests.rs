@@ -53,14 +53,14 @@ fn a_lease_that_is_over_is_never_valid_again() {
 }
 
 #[test]
-fn a_lease_that_is_revived_is_found() {
+fn planted_lease_revival_is_detected() {
     finds_planted(Fault::Revival, "a lease is valid again", || {
         expire_beside(renewed);
     });
 }
 
 #[test]
-fn a_lease_that_is_restored_too_late_stays_over() {
+fn a_late_restore_does_not_revive_a_lease() {
     explore(|| expire_beside(restored));
 }
 
@@ -86,7 +86,7 @@ fn renew_beside<const N: usize>(others: [fn(&Arc<SharedLease>); N]) {
 /// The bug: whoever had read the clock before the renewal, and got the lock of the lease after it,
 /// took the lease for over.
 #[test]
-fn a_lease_that_is_renewed_beside_a_look_goes_on() {
+fn lease_survives_concurrent_renewal_and_validity_check() {
     explore(|| {
         renew_beside([
             |lease| assert!(lease.loss().is_none() && !lease.cancellation_token().is_cancelled()),
@@ -100,7 +100,7 @@ fn a_lease_that_is_renewed_beside_a_look_goes_on() {
 
 /// The runtime runs again while the watch renews its locks.
 #[test]
-fn a_lease_that_keeper_and_watch_renew_goes_on() {
+fn lease_survives_concurrent_renewer_and_watchdog() {
     explore(|| {
         renew_beside([
             |lease| {
@@ -116,6 +116,6 @@ fn a_lease_that_keeper_and_watch_renew_goes_on() {
 }
 
 #[test]
-fn a_lease_that_is_renewed_beside_its_release_is_not_lost() {
+fn concurrent_renewal_and_release_report_no_loss() {
     explore(|| renew_beside([|lease| lease.end(EndReason::Released)]));
 }

@@ -3,7 +3,7 @@ use crate::clock::SystemEnv;
 use crate::lease::shared_lease::tests::{unconnected, won};
 
 #[test]
-fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {
+fn a_foreign_key_denies_only_its_own_lease() {
     let mut answers = [KeyReply::Yes; 6];
     answers[3] = KeyReply::No;
     let votes = votes_per_lease([1, 2, 2, 1].into_iter(), &answers);
@@ -18,7 +18,7 @@ fn one_key_that_is_not_ours_is_a_no_for_its_lock_alone() {
 /// for readers, so that the keys of all others in the command became readers' keys. Readers got in
 /// beside the holders of mutexes.
 #[test]
-fn a_downgrade_while_renewals_are_written_concerns_no_other_lock() {
+fn a_downgrade_during_renewal_affects_no_other_lock() {
     let (_home, coordinator) = unconnected(SystemEnv);
     let leases = ["written", "mutex"].map(|name| won(&coordinator, name));
     let claim_before_the_downgrade = |lease| {

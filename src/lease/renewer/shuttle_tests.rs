@@ -10,7 +10,7 @@ use crate::verification::shuttle_harness::{explore, finds, with_client};
 
 /// A lease is taken while the task of an earlier one ends.
 #[test]
-fn a_lease_that_is_taken_as_the_task_ends_is_kept_all_the_same() {
+fn a_lease_acquired_while_the_renewer_exits_is_still_renewed() {
     explore(|| {
         with_client(|coordinator, clock| {
             hold(&coordinator).unwrap().end(EndReason::Released);
@@ -71,7 +71,7 @@ fn no_lease_outlives_the_shutdown() {
 
 /// The search can fail: it finds a shutdown that does not wait for leases under check.
 #[test]
-fn a_shutdown_that_forgets_leases_under_check_is_found() {
+fn planted_shutdown_that_skips_leases_under_check_is_detected() {
     finds("a lease outlives the shutdown", || {
         shut_down_beside_a_check(|coordinator| {
             let leases = coordinator.schedule.close(EndReason::ShutDown);

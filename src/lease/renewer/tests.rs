@@ -7,7 +7,7 @@ use crate::lease::shared_lease::tests::{unconnected, won};
 /// The bug: the runtime dropped the task before its first poll, but the keeper took the task for
 /// running.
 #[test]
-fn a_lease_that_is_won_as_the_runtime_ends_is_refused() {
+fn a_lease_acquired_during_runtime_shutdown_is_refused() {
     let (home, coordinator) = unconnected(SystemEnv);
     drop(home);
     for _ in 0..2 {

@@ -27,7 +27,7 @@ fn many_items_at_one_moment_are_all_kept() {
 proptest! {
     /// The queue behaves like a list that is searched from end to end.
     #[test]
-    fn it_gives_what_a_list_would(steps in proptest::collection::vec((0_u64..50, 0_u8..4), 1..200)) {
+    fn schedule_matches_a_reference_list(steps in proptest::collection::vec((0_u64..50, 0_u8..4), 1..200)) {
         let mut timers = BTreeMap::new();
         let mut list: Vec<(u64, u64)> = Vec::new();
         for (number, (time, step)) in steps.into_iter().enumerate() {

@@ -34,7 +34,7 @@ pub(in crate::lease) fn watch(lease: &Arc<SharedLease>) -> thread::JoinHandle<()
 
 /// The guard is dropped while the lease expires, and somebody asks for the token.
 #[test]
-fn a_lease_ends_once_and_all_who_watch_learn_of_it() {
+fn a_lease_ends_once_and_wakes_all_observers() {
     explore(|| {
         with_client(|coordinator, clock| {
             let lease = hold(&coordinator).unwrap();

@@ -16,7 +16,7 @@ async fn connect() -> (InProcessCluster, Redlock) {
 
 /// What services do with a future: these did not compile while it borrowed from a mutex.
 #[tokio::test(start_paused = true)]
-async fn a_lock_owns_what_it_needs() {
+async fn lock_future_borrows_nothing() {
     struct Job {
         lock: Lock,
     }
@@ -39,7 +39,7 @@ async fn a_lock_owns_what_it_needs() {
 
 /// One error for all that a service does with a lock.
 #[tokio::test(start_paused = true)]
-async fn every_line_has_the_same_error() {
+async fn all_lock_operations_convert_to_one_error_type() {
     async fn work(redlock: &Redlock, name: &str) -> Result<Guard, Error> {
         redlock.mutex(name)?.lock().await?.release().await?;
         let guard = redlock.lock(name).await?;
@@ -72,7 +72,7 @@ async fn every_line_has_the_same_error() {
 /// The bug: `let Ok(guard) = mutex.try_lock().await else { return }` took an outage for another
 /// holder, and no host made the report.
 #[tokio::test(start_paused = true)]
-async fn only_a_holder_makes_a_try_none() {
+async fn try_returns_none_only_for_contention() {
     let (cluster, redlock) = connect().await;
     let guard = redlock.lock("job").await.unwrap();
     let permit = redlock.permit("exports", 1).await.unwrap();
@@ -103,7 +103,7 @@ async fn only_a_holder_makes_a_try_none() {
 /// The bug: three hosts began a job in the same moment, each got one node, and the job ran on none
 /// of them.
 #[tokio::test(start_paused = true)]
-async fn attempts_that_are_in_each_others_way_are_repeated() {
+async fn colliding_attempts_are_retried() {
     let (cluster, redlock) = connect().await;
     // No quorum has the key.
     let collide = |key: &str, lasts: &[&str]| {
@@ -125,7 +125,7 @@ async fn attempts_that_are_in_each_others_way_are_repeated() {
 /// The bug: a charge that ran while another client held its lock succeeded, and one whose release
 /// was late failed.
 #[tokio::test(start_paused = true)]
-async fn the_end_of_work_fails_only_if_the_lock_was_lost() {
+async fn finish_fails_only_if_the_lock_was_lost() {
     let (cluster, redlock) = connect().await;
     let guard = redlock.lock("lost").await.unwrap();
     cluster.take("lost");

@@ -2,7 +2,7 @@ use super::*;
 
 /// A `&Guard` that a spawned task holds across an await needs `Sync`.
 #[test]
-fn a_guard_can_be_shared_and_sent() {
+fn guard_is_send_and_sync() {
     fn assert_send_and_sync<T: Send + Sync + 'static>() {}
     assert_send_and_sync::<Guard>();
     assert_send_and_sync::<Lease>();

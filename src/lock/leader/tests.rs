@@ -68,7 +68,7 @@ fn the_text_of_a_leader_cannot_forge_lines() {
 /// The bug: after nodes had lost their data, the next leader had a lower term, and watchers never
 /// heard of it.
 #[test]
-fn a_lower_term_is_news_when_it_is_read_twice() {
+fn a_lower_term_is_accepted_after_two_reads() {
     let leads = |term| {
         let since = SystemTime::UNIX_EPOCH;
         LeaderState::Leads(Leader {
@@ -100,7 +100,7 @@ fn a_lower_term_is_news_when_it_is_read_twice() {
 /// The bug: while the node list changed, a client of both lists said that nobody held what a client
 /// of one of them held.
 #[test]
-fn a_quorum_of_either_list_leads() {
+fn a_quorum_of_either_list_identifies_the_leader() {
     let value = LockValue::new(Token::new(&format_leader_label(7, 0, "a"), 1).as_bytes());
     let nodes = |nodes: [usize; 3]| nodes.map(NodeId).into_iter().collect();
     let quorum = Quorum::of(nodes([0, 1, 2]), QuorumSize::Majority).unwrap();

@@ -52,7 +52,7 @@ fn held(owner: &str, remaining: u64) -> LockState {
 }
 
 #[test]
-fn only_a_quorum_makes_a_holder_and_for_as_long_as_it_is_one() {
+fn a_holder_is_reported_only_while_it_has_a_quorum() {
     assert_eq!(
         state(vec![seen("a", 9), seen("b", 5), seen("a", 7)]),
         held("a", 7)
@@ -62,7 +62,7 @@ fn only_a_quorum_makes_a_holder_and_for_as_long_as_it_is_one() {
 }
 
 #[test]
-fn a_client_in_several_queues_waits_once_and_the_longest_is_first() {
+fn waiters_are_deduplicated_and_sorted_by_longest_wait() {
     let in_queue = |waiters: &[(&str, u64)]| {
         let waiter = |(name, millis): &(&str, u64)| QueuedClient {
             channel: (*name).to_owned(),
@@ -139,7 +139,7 @@ fn each_reader_needs_a_quorum() {
 }
 
 #[test]
-fn a_node_that_did_not_answer_may_make_the_difference() {
+fn a_silent_node_can_leave_the_holder_uncertain() {
     let silent = || Err(NodeFailure::Connecting);
     let absent = || Ok(saw(FoundKey::Absent));
     let other = || Ok(saw(FoundKey::Other));

@@ -48,7 +48,7 @@ fn trim(server: &Server, client: u64) -> u64 {
 /// The floor is the highest token that was removed. The time limit in its place would be above all
 /// tokens after one wrong clock.
 #[test]
-fn old_names_go_in_steps_and_leave_the_highest_token() {
+fn old_scores_are_removed_in_steps_and_the_highest_becomes_the_floor() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     let oldest = now - RETENTION;
@@ -68,7 +68,7 @@ fn old_names_go_in_steps_and_leave_the_highest_token() {
 }
 
 #[test]
-fn clients_share_the_steps_and_rest_by_degrees() {
+fn pause_between_steps_grows_with_clients_and_idle_time() {
     for (last_ms, connections, pause_ms) in [
         (10_000, 1, 0),
         (10_000, 1001, 1000),
@@ -95,7 +95,7 @@ fn the_floor_never_falls() {
 }
 
 #[test]
-fn the_clock_behind_decides() {
+fn the_earlier_of_client_and_node_clock_decides() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     let oldest = now - RETENTION;
@@ -129,7 +129,7 @@ fn nothing_is_removed_where_the_clocks_disagree() {
 
 /// As clients of 0.1.1 to 0.1.3 want, for 7 days.
 #[test]
-fn tokens_are_kept_for_as_long_as_any_client_wants() {
+fn longest_retention_of_any_client_applies() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
@@ -143,7 +143,7 @@ fn tokens_are_kept_for_as_long_as_any_client_wants() {
 /// Names that were used once have filled the memory. The server then refuses all that adds, the
 /// floor as well, unless the script has removed something before.
 #[test]
-fn full_memory_is_freed() {
+fn collection_works_when_memory_is_full() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     add_step(&server, "old", now - RETENTION - SECOND);
@@ -155,7 +155,7 @@ fn full_memory_is_freed() {
 /// The rule of 0.1.0, which lacks many commands for sorted sets. Operators need not change it for
 /// the upgrade.
 #[test]
-fn the_first_rule_for_users_is_enough() {
+fn acl_rule_of_the_first_release_suffices() {
     const RULE: &str = "on nopass ~* resetchannels &redlock-quorum:wake:* -@all +info +config|get +time +script|load \
                         +set +get +mget +del +exists +pttl +pexpire +eval +evalsha +hgetall +hmget +hset +hdel +zadd \
                         +zcount +zrank +zscore +zrangebyscore +zrem +zremrangebyscore +zrevrange +publish +subscribe";

@@ -61,7 +61,7 @@ fn each_caller_gets_its_own_reply() {
 }
 
 #[test]
-fn the_end_of_the_connection_ends_all_calls() {
+fn closing_the_connection_fails_all_calls() {
     explore(|| {
         let (mux, peer) = connected();
         let calls = [1, 2].map(|number| future::spawn(call(mux.clone(), number)));
@@ -74,7 +74,7 @@ fn the_end_of_the_connection_ends_all_calls() {
 
 /// The search can fail: it finds a caller that gives its waker to nobody.
 #[test]
-fn a_caller_that_is_not_woken_is_found() {
+fn planted_lost_wakeup_is_detected() {
     finds(ALL_WAIT, || {
         let mux = answered();
         let mut call = mux.enqueue(call_of(EncodedCall::from(&echo("1"))));

@@ -9,7 +9,7 @@ fn at(seconds: u64) -> Moment {
 /// The bug: a server that accepts, greets and closes was connected to again at once, 1,586 times in
 /// 5 s.
 #[test]
-fn a_connection_that_is_lost_soon_is_made_ever_more_rarely() {
+fn short_lived_connections_increase_the_backoff() {
     for random in [0, u128::MAX / 2, u128::MAX] {
         // The first server refuses, and the others close each connection after this many
         // milliseconds.
@@ -34,7 +34,7 @@ fn a_connection_that_is_lost_soon_is_made_ever_more_rarely() {
 }
 
 #[test]
-fn a_node_that_is_away_is_looked_for_every_second() {
+fn an_unreachable_node_is_retried_every_second() {
     let mut pauses = ReconnectBackoff::default();
     for _ in 0..20 {
         assert!(pauses.handle_failed(PeerResponse::Silent, u128::MAX) <= BACKOFF_MAX);
@@ -43,7 +43,7 @@ fn a_node_that_is_away_is_looked_for_every_second() {
 }
 
 #[test]
-fn a_steady_connection_that_is_lost_is_made_again_at_once() {
+fn a_lost_stable_connection_reconnects_immediately() {
     let mut pauses = ReconnectBackoff::default();
     for _ in 0..20 {
         pauses.handle_failed(PeerResponse::Answered, 0);
@@ -63,7 +63,7 @@ fn failure(detail: impl Into<String>) -> NodeFailure {
 const LOGGED: LogDecision = LogDecision::Write { repeated: None };
 
 #[test]
-fn an_outage_is_two_lines() {
+fn an_outage_logs_two_lines() {
     let mut log = ConnectionLogLimiter::default();
     assert_eq!(log.handle_up(), LOGGED);
     assert_eq!(log.handle_steady(), LogDecision::Skip);
@@ -81,7 +81,7 @@ fn an_outage_is_two_lines() {
 
 /// The bug: 3,405 lines in 5 s.
 #[test]
-fn a_node_that_comes_and_goes_is_few_lines_however_often_it_does() {
+fn a_flapping_node_logs_a_bounded_number_of_lines() {
     let mut log = ConnectionLogLimiter::default();
     let mut lines = Vec::new();
     for i in 0..10_000 {

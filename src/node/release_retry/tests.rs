@@ -22,7 +22,7 @@ fn at(seconds: u64) -> Moment {
 
 /// The bug: a node that refused a release was asked again for as long as the connection lived.
 #[test]
-fn a_release_that_was_refused_ends_with_the_key() {
+fn retries_of_a_refused_release_stop_at_key_expiry() {
     let mut release = release(SetStatus::Unanswered(OLD), at(10));
     release.prepare_to_send(OLD, || at(1));
     assert!(release.is_settled_by_reply(), "on this connection");
@@ -66,7 +66,7 @@ fn an_unanswered_set_is_remembered_until_a_ttl_after_the_reconnect() {
 }
 
 #[test]
-fn the_number_kept_is_bounded() {
+fn pending_releases_are_bounded() {
     let mut backlog = Backlog::default();
     for i in 0..=RELEASES_MAX as u64 {
         backlog.push(0, release(SetStatus::Answered, at(10 + i)), at(0));
@@ -78,7 +78,7 @@ fn the_number_kept_is_bounded() {
 
 /// The bug: 11,600 strays caused 11,600 commands a second for a whole TTL.
 #[test]
-fn strays_are_told_again_in_few_commands_ever_more_rarely() {
+fn stray_releases_are_retried_in_batches_with_backoff() {
     let mut backlog = Backlog::default();
     for _ in 0..11_600 {
         backlog.push(0, release(SetStatus::Stray, at(3600)), at(0));
@@ -102,7 +102,7 @@ fn strays_are_told_again_in_few_commands_ever_more_rarely() {
 /// A command is limited by its keys, and a release with many keys is never too large for a command
 /// of its own.
 #[test]
-fn several_keys_count_as_several() {
+fn batch_limit_counts_keys_not_releases() {
     let mut backlog = Backlog::default();
     for i in 0..5 {
         let mut several = release(SetStatus::Answered, at(1000));
@@ -116,7 +116,7 @@ fn several_keys_count_as_several() {
 }
 
 #[test]
-fn all_are_told_at_once_on_a_new_connection() {
+fn all_pending_releases_are_sent_on_reconnect() {
     let mut backlog = Backlog::of(SetStatus::Stray, at(1000));
     for second in [0, 1, 3, 7, 15] {
         let sent = backlog.take_due(at(second)).remove(0);

@@ -3,7 +3,7 @@ use super::*;
 /// The bug: a client still took a node that had stood still for late, and waited where no release
 /// notified it.
 #[test]
-fn a_node_that_stood_still_is_not_slow() {
+fn a_node_pause_does_not_count_as_latency() {
     let estimate = RoundTripEstimate::default();
     let ask = |at: u64, took: u64| {
         let at = Moment::from_nanos(at * 1_000_000);

@@ -40,7 +40,7 @@ fn facts(from: &str, to: &str) -> NodeFacts {
 }
 
 #[test]
-fn who_may_vote() {
+fn facts_determine_whether_a_server_may_vote() {
     let replica = NodeFailure::NotMaster {
         role: "replica".into(),
     };
@@ -68,7 +68,7 @@ fn who_may_vote() {
 
 /// What managed services leave out.
 #[test]
-fn a_server_that_tells_less_votes_if_it_tells_of_lost_locks() {
+fn a_server_with_partial_facts_votes_if_state_loss_is_detectable() {
     // `CONFIG` is not known.
     let of =
         |from: &str, to: &str| NodeFacts::parse(vec![text(&INFO.replace(from, to)), Value::Nil]);
@@ -140,7 +140,7 @@ fn only_an_append_only_file_that_is_always_synced_is_durable() {
 }
 
 #[test]
-fn a_node_that_may_evict_or_is_copied_or_chosen_by_others_is_not_durable() {
+fn an_evicting_replicated_or_discovered_node_is_not_durable() {
     for (from, to, management, syncs) in [
         ("", "", MasterSelection::Direct, true),
         ("", "", MasterSelection::ByVote, false),
@@ -161,7 +161,7 @@ fn a_node_that_may_evict_or_is_copied_or_chosen_by_others_is_not_durable() {
 }
 
 #[test]
-fn what_is_not_from_redis_is_no_fact() {
+fn non_redis_replies_yield_no_facts() {
     assert!(NodeFacts::parse(vec![]).is_err());
     assert!(NodeFacts::parse(vec![text("hello")]).is_err());
     let check = |info: &str| NodeFacts::parse(vec![text(info)])?.check_can_vote();
@@ -175,7 +175,7 @@ fn what_is_not_from_redis_is_no_fact() {
 }
 
 #[test]
-fn which_servers_tear_messages() {
+fn servers_with_torn_messages_are_recognized() {
     for (server, tears) in [
         ("valkey_version:9.0.0-rc1", true),
         ("valkey_version:9.0.5", true),

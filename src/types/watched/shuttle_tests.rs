@@ -48,7 +48,7 @@ fn no_version_is_missed() {
 
 /// The search can fail: it finds a waiter that looks first and listens then.
 #[test]
-fn a_waiter_that_listens_too_late_is_found() {
+fn planted_late_subscription_is_detected() {
     finds(ALL_WAIT, || {
         changes_beside(&[2], |value, least| {
             future::block_on(async {

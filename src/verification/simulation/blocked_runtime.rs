@@ -121,7 +121,7 @@ fn has_key(fleet: &Fleet, node: usize) -> bool {
 
 /// The bug: the watchdog did not restore keys, so the lock was lost at the second restart.
 #[tokio::test(start_paused = true)]
-async fn nodes_that_restart_empty_ten_seconds_apart_take_no_lock() {
+async fn locks_survive_empty_restarts_ten_seconds_apart() {
     for first_after in [1, 4, 7, 13] {
         let fleet = Fleet::new();
         let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
@@ -240,7 +240,7 @@ async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_clients_than_may_take_over_at_once_keep_their_locks() {
+async fn clients_beyond_the_takeover_limit_keep_their_locks() {
     let fleet = Fleet::new();
     let process = fleet.new_sockets(0);
     let mut services = Vec::new();

@@ -50,7 +50,7 @@ impl IdleClients {
 /// would have to observe them first. On distant nodes, those two round trips exceed the node
 /// timeout, so it would fail to acquire a free lock.
 #[tokio::test(start_paused = true)]
-async fn the_first_try_lock_after_a_rest_succeeds_on_far_nodes() {
+async fn first_try_lock_after_idling_succeeds_on_distant_nodes() {
     for round_trip in [90, 130].map(Duration::from_millis) {
         let idle = IdleClients::new().await;
         idle.set_round_trip(round_trip);

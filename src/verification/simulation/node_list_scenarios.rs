@@ -104,7 +104,7 @@ async fn assert_refused(redlock: &Redlock, expected: &NodeFailure) {
 /// Regression test: a node that restarted without data got a new id, which matched the placeholder
 /// of a dead node in the recorded node list. No client could acquire a lock any more.
 #[tokio::test(start_paused = true)]
-async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
+async fn locking_continues_when_a_node_restarts_after_dead_nodes_were_replaced() {
     let cases: [(&[usize], &[usize]); 2] =
         [(&[0, 1, 2], &[3, 0, 1]), (&[0, 1, 2, 3, 4], &[0, 1, 2])];
     for (old, new) in cases {
@@ -135,7 +135,7 @@ async fn locking_goes_on_when_a_node_restarts_after_dead_nodes_were_replaced() {
 /// goes down. Regression test: the service adopted the former list, and was then refused along with
 /// that client.
 #[tokio::test(start_paused = true)]
-async fn a_client_does_not_take_over_a_list_that_was_given_up() {
+async fn a_client_does_not_adopt_an_abandoned_list() {
     let deployment = Deployment::new();
     deployment.replace_dead_nodes(&[0, 1, 2], &[0, 1, 3]).await;
     let service = deployment

@@ -46,7 +46,7 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 const SEEDS: u64 = 10;
 
 #[test]
-fn no_lock_is_lost_whose_key_a_quorum_has() {
+fn a_lock_survives_while_a_quorum_has_its_key() {
     let from = number_from_env("SIM_FROM").unwrap_or(0);
     let seeds = number_from_env("SIM_SEEDS").unwrap_or(SEEDS);
     let mut leases = 0;

@@ -16,7 +16,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SEEDS: u64 = 100;
 
 #[test]
-fn nothing_goes_wrong_whatever_happens() {
+fn oracles_hold_under_random_faults() {
     let bug = std::env::var("SIM_BUG")
         .ok()
         .map(|name| planted_bug_by_name(&name));
@@ -49,7 +49,7 @@ fn nothing_goes_wrong_whatever_happens() {
 
 /// Two runs of the same seed produce identical logs.
 #[test]
-fn a_seed_is_the_same_run_again() {
+fn a_seed_reproduces_its_run() {
     for seed in 0..number_from_env("SIM_SEEDS").unwrap_or(1) {
         let plan = RunConfig {
             seed,

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn lists_are_told_by_the_names_of_nodes() {
+fn node_lists_are_displayed_with_node_names() {
     let name = |id: &str| {
         [("1", "a"), ("2", "b")]
             .into_iter()

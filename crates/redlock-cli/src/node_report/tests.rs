@@ -19,7 +19,7 @@ fn a_node_is_too_late_when_none_of_its_votes_comes_in_time() {
 }
 
 #[test]
-fn a_name_is_told_with_the_address_to_which_it_leads() {
+fn a_host_name_is_shown_with_its_resolved_address() {
     let leads = |name: &str| {
         let node = SurveyedNode {
             name: name.to_owned(),

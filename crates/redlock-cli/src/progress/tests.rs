@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn the_bar_grows_to_its_end_and_no_further() {
+fn progress_bar_stops_at_full_width() {
     let seconds = Duration::from_secs;
     assert_eq!(
         format_bar_line(seconds(5), seconds(10), "7 locks"),

@@ -5,7 +5,7 @@ use jiff::tz::offset;
 use super::*;
 
 #[test]
-fn only_another_day_is_named() {
+fn date_is_shown_only_if_it_is_not_today() {
     // 23:30 in UTC, half past midnight an hour east of it.
     let moment = SystemTime::UNIX_EPOCH + Duration::from_secs(1_798_155_000);
     let later = moment + Duration::from_secs(3600);

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::support::{Scene, assert_like};
 
 #[test]
-fn percentiles_and_throughput_are_told() {
+fn percentiles_and_throughput_are_reported() {
     let scene = Scene::new(3);
     for (tasks, keys) in [(1, "own"), (4, "same")] {
         let arguments = format!("bench --duration=300ms --tasks={tasks} --keys={keys}");
@@ -37,7 +37,7 @@ fn on_a_terminal_there_are_a_bar_and_a_table() {
 }
 
 #[test]
-fn an_interrupt_ends_it_with_what_there_is() {
+fn an_interrupt_prints_partial_results() {
     let scene = Scene::new(3);
     let tool = scene.start("bench --json --duration=10m -v");
     tool.tells("node is up");

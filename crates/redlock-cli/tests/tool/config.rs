@@ -15,7 +15,7 @@ fn config(settings: &str, arguments: &str) -> Ended {
 }
 
 #[test]
-fn all_mistakes_are_told_at_once_each_with_its_place() {
+fn all_errors_are_reported_together_with_their_locations() {
     let settings = "nodes = [\"redis://a\", \"redis://b:x\", \"rediss://c\"]\ntll = \"5s\"\n\
                     tls_ca_file = \"nowhere.pem\"\nmax_wait = \"30\"\n[retry]\nfrist = \"1ms\"\n";
     let expected = "redlock: 5 errors in the settings:
@@ -50,7 +50,7 @@ fn values_that_are_wrong_on_any_nodes_get_a_warning() {
 }
 
 #[test]
-fn settings_are_shown_with_their_places_and_what_they_mean() {
+fn settings_are_shown_with_source_and_description() {
     let settings = "nodes = [\"redis://a\", \"redis+sentinel://s1,s2,s3/b\", \"redis://10.0.0.3\"]\n\
                     password = \"secret\"\nttl = \"5s\"\ndangerous_no_restart_guard = true\nowner = \"the-billing\"\n";
     let ended = config(settings, "show --config r.toml --set quorum=3");
@@ -83,7 +83,7 @@ fn settings_are_shown_with_their_places_and_what_they_mean() {
 }
 
 #[test]
-fn on_a_terminal_they_are_a_table_that_fits() {
+fn settings_table_fits_the_terminal() {
     let shown = Scene::new(3).type_at("config show --set=ttl=5s", "", 0);
     assert!(!shown.contains('\t') && shown.contains('\u{1b}'), "{shown}");
     // One below the other.

@@ -10,7 +10,7 @@ const CRON: &str = "--no-wait --conflict-exit-code=0";
 
 /// The bug: who repeated the line of the crontab, after its job had failed, saw an exit code of 0 and no word.
 #[test]
-fn who_repeats_a_job_at_a_terminal_learns_how_the_last_run_ended() {
+fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
     let scene = Scene::new(3);
     let job = format!("run --set=owner=web-3 {CRON} --hold-at-least=22h nightly --");
     scene.run(&format!("{job} sh -c 'exit 4'")).quietly(4);
@@ -48,7 +48,7 @@ fn who_repeats_a_job_at_a_terminal_learns_how_the_last_run_ended() {
 /// The order of events: a job hangs, or somebody has repeated one by day with the line of the crontab. The bug: all later
 /// runs were skipped, and cron had nothing to send.
 #[test]
-fn a_run_that_is_skipped_for_an_earlier_one_speaks_up() {
+fn a_run_skipped_because_of_an_earlier_run_is_reported() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-3 nightly", "ready");
     let left = scene.run("run --hold-at-least=1h repeated -- true");
@@ -97,7 +97,7 @@ fn the_cron_example_of_the_help_runs_a_short_job_once() {
 /// The bug: of two hosts that ran a job of each minute with `--wait 1m --hold-at-least 50s`, the second one ran it at second
 /// 51.
 #[test]
-fn nobody_outwaits_the_time_for_which_a_job_keeps_its_lock() {
+fn a_waiting_host_does_not_repeat_a_job_after_its_hold_time() {
     let scene = Scene::new(3);
     scene.hold("minutely", &[0, 1, 2]);
     for (hold, waited) in [("4s", "2s"), ("1h", "3s")] {
@@ -150,7 +150,7 @@ fn a_killed_command_leaves_the_terminal_as_it_was() {
 }
 
 #[test]
-fn a_watched_list_is_one_screen_that_stays() {
+fn watch_mode_redraws_a_single_screen() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-3 nightly", "ready");
     let _waiter = scene.start("run --wait 10m --set=owner=web-4 nightly -- true");
@@ -172,7 +172,7 @@ fn a_watched_list_is_one_screen_that_stays() {
 
 /// The bug: the screen kept uptime and settings of the nodes as they were at its start.
 #[test]
-fn a_watching_doctor_sees_that_a_setting_was_changed() {
+fn doctor_in_watch_mode_notices_a_changed_setting() {
     let scene = Scene::new(1);
     let doctor = scene.start("doctor --watch --json --sample=0s");
     doctor.prints("\"durable\":true");
@@ -183,7 +183,7 @@ fn a_watching_doctor_sees_that_a_setting_was_changed() {
 
 /// Those who know other tools type what these call it.
 #[test]
-fn names_of_other_tools_lead_to_ours() {
+fn subcommand_names_of_other_tools_are_aliases() {
     for (theirs, ours) in [("status", "doctor"), ("locks", "list"), ("unlock", "break")] {
         let scene = Scene::new(1);
         let help = |name| scene.run(&format!("{name} --help")).ends(0).stdout.clone();

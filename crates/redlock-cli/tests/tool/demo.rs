@@ -40,7 +40,7 @@ fn the_lock_survives_a_kill_and_a_pause() {
 
 /// The checks are worthless unless they can fail.
 #[test]
-fn without_the_lock_the_checks_find_what_goes_wrong() {
+fn checks_find_violations_without_the_lock() {
     let wrong = json!({ "verdict": "…lost updates…" });
     let verdict = demo("--sections 100 --seed 7 --without-lock", 1, &wrong);
     for found in ["lost_updates", "overlaps"] {
@@ -55,7 +55,7 @@ fn three_nodes_are_enough_for_one_fault_at_a_time() {
 }
 
 #[test]
-fn a_time_limit_says_what_was_waited_for() {
+fn a_timeout_names_what_was_awaited() {
     let verdict = "…timed out after 2 s while waiting for…";
     let late = json!({ "verdict": verdict, "lost_updates": 0, "overlaps": 0 });
     demo("--sections 100000 --time-limit 2", 1, &late);
@@ -63,7 +63,7 @@ fn a_time_limit_says_what_was_waited_for() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_signal_ends_it_and_all_that_it_has_started() {
+fn a_signal_stops_the_demo_and_its_child_processes() {
     let scene = Scene::new(1);
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let demo = scene.start("demo");

@@ -19,7 +19,7 @@ fn addresses(tool: &Running) -> Vec<String> {
 }
 
 #[test]
-fn its_servers_answer_until_a_signal_ends_it() {
+fn servers_run_until_a_signal_arrives() {
     let scene = Scene::new(1);
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let tool = scene.shell("mkdir data; export TMPDIR=$PWD/data; exec redlock dev --nodes 3");
@@ -42,7 +42,7 @@ fn its_servers_answer_until_a_signal_ends_it() {
 }
 
 #[test]
-fn it_says_when_a_server_ends() {
+fn a_server_exit_is_reported() {
     let scene = Scene::new(1);
     let tool = scene.start("dev --nodes 2");
     let second = &addresses(&tool)[1];
@@ -53,7 +53,7 @@ fn it_says_when_a_server_ends() {
 }
 
 #[test]
-fn its_urls_are_good_for_run_and_node_goes_before_the_environment() {
+fn printed_urls_work_for_run_and_the_node_flag_overrides_the_environment() {
     let scene = Scene::new(1);
     let tool = scene.start("dev --json --quiet");
     // The nodes to which the environment points.

@@ -103,7 +103,7 @@ fn cron_finds_program_and_settings() {
 /// Two of three durable nodes are down for two seconds as the job ends, while a second host waits.
 /// The bug: the lock expired after its TTL, and the second host ran the job again.
 #[test]
-fn a_cron_job_runs_once_if_the_quorum_is_away_when_it_ends() {
+fn a_cron_job_runs_once_if_it_ends_during_an_outage() {
     let scene = Scene::new(3);
     write_settings(&scene);
     let job = "echo ran >>runs; for _ in $(seq 600); do [ -e go ] || sleep 0.1; done";
@@ -128,7 +128,7 @@ fn a_cron_job_runs_once_if_the_quorum_is_away_when_it_ends() {
 
 /// The bug: a `redlock doctor` that could not start left a fresh, empty file, and no alert fired.
 #[test]
-fn gauges_grow_old_where_nothing_new_is_known() {
+fn a_failed_doctor_run_does_not_refresh_the_gauges_file() {
     let scene = Scene::new(1);
     let lines = examples("crontab");
     let line = lines

@@ -53,7 +53,7 @@ fn when_the_leader_is_killed_another_leads_with_a_higher_term() {
 }
 
 #[test]
-fn a_leader_that_is_lost_is_ended_and_a_candidate_again() {
+fn lost_leadership_stops_the_command_and_restarts_the_campaign() {
     let scene = Scene::new(3);
     let candidate = candidate(&scene, "one");
     let first_term = term(&scene, "one-1");
@@ -85,7 +85,7 @@ fn a_candidate_that_has_to_stop_does_not_lead_again_after_a_loss() {
 
 /// The bug: the command had told systemd that the service stops, and systemd killed the next one.
 #[test]
-fn a_candidate_of_a_unit_that_notifies_ends_after_a_loss() {
+fn a_candidate_in_a_systemd_notify_unit_exits_after_a_loss() {
     let scene = Scene::new(3);
     let command = "echo >>ran; exec sleep 60";
     let leads = scene.shell(&format!(
@@ -119,7 +119,7 @@ fn a_signal_ends_the_candidate_or_its_command() {
 /// The bug: with a wrong port, host or password a candidate waited for ever without a word, and its service
 /// looked active.
 #[test]
-fn who_waits_in_vain_is_told_why() {
+fn an_unsuccessful_candidate_reports_the_reason() {
     let scene = Scene::new(3);
     scene.hold("job", &[0, 1, 2]);
     scene.kill(&[0, 1]);

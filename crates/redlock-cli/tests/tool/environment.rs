@@ -17,7 +17,7 @@ fn a_client_starts_under_each_kind_of_lock() {
 
 /// Earlier clients take `REDLOCK_SLOT` for a setting, and no client a name that begins with `REDLOCKRUN_`.
 #[test]
-fn each_variable_has_a_name_that_no_client_takes_for_a_setting() {
+fn exported_variables_do_not_collide_with_settings() {
     let scene = Scene::new(1);
     let script = r#"env | grep ^REDLOCKRUN_ | sort
         [ "$REDLOCK_RESOURCE,$REDLOCK_FENCING_TOKEN,$REDLOCK_SLOT" = \
@@ -34,7 +34,7 @@ fn each_variable_has_a_name_that_no_client_takes_for_a_setting() {
 }
 
 #[test]
-fn a_variable_that_is_no_setting_is_told_once() {
+fn an_unknown_variable_is_reported_once() {
     let warning = "redlock: the environment variable REDLOCK_SHED is no setting, and is ignored\n";
     for (arguments, told) in [
         ("config check", warning),

@@ -171,7 +171,7 @@ fn a_disk_is_full_or_slow_or_has_files_of_a_newer_version() {
 }
 
 #[test]
-fn a_name_leads_to_another_server() {
+fn a_host_name_resolves_to_another_server() {
     let scene = Scene::new(4);
     // Somebody else's node, with clients of its own.
     let others = format!("run --no-wait {} k -- true", scene.nodes(&[3]));
@@ -328,7 +328,7 @@ fn one_host_has_another_list() {
 
 /// The nodes are well, and the next host leads when the lease of the first is over.
 #[test]
-fn the_leader_s_host_stands_still() {
+fn the_leaders_host_is_paused() {
     let scene = Scene::new(3);
     let first = scene.holder("elect scheduler", "first");
     let second = scene.start("elect -v scheduler -- true");

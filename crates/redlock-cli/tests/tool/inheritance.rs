@@ -7,7 +7,7 @@ use crate::support::{Dialogue, Scene, eventually, program};
 
 /// The bug: the kernel discarded the status of the command, and the exit code was 71.
 #[test]
-fn an_ignored_sigchld_costs_no_exit_code() {
+fn exit_code_survives_an_ignored_sigchld() {
     let scene = Scene::new(3);
     let run = "exec env --ignore-signal=CHLD redlock run k -- sh -c";
     scene.shell(&format!("{run} 'exit 7'")).finish().quietly(7);
@@ -20,7 +20,7 @@ fn an_ignored_sigchld_costs_no_exit_code() {
 
 /// The bug: the command received the signals, and redlock did not.
 #[test]
-fn signals_that_were_blocked_at_the_start_are_heard() {
+fn signals_blocked_at_startup_are_handled() {
     let scene = Scene::new(3);
     let command = "trap \"exit 42\" TERM; touch ready; while :; do sleep 0.02; done";
     let tool = scene.shell(&format!(
@@ -47,7 +47,7 @@ fn a_signal_that_was_ignored_at_the_start_stays_ignored() {
 
 /// The bug: children of the shell that became `redlock run` were taken for the command's.
 #[test]
-fn what_was_there_before_is_left_alone() {
+fn inherited_child_processes_are_left_alone() {
     let scene = Scene::new(3);
     let child = "(until [ -e go ]; do sleep 0.02; done; touch after) &";
     let tool = scene.shell(&format!("{child} exec redlock run k -- sh -c 'exit 7'"));
@@ -155,7 +155,7 @@ fn a_command_that_stays_stopped_is_ended_with_the_lease() {
 /// systemd passes sockets to the process that these variables name, and wants signs of life from it. Named by
 /// another process, they are somebody else's.
 #[test]
-fn what_is_meant_for_the_service_is_meant_for_the_command() {
+fn systemd_socket_and_watchdog_variables_name_the_command() {
     let scene = Scene::new(1);
     for (subcommand, process) in [("run", "$$"), ("elect", "$$"), ("run", "1")] {
         let command = format!("test $LISTEN_PID = {process} && test $WATCHDOG_PID = {process}");

@@ -38,7 +38,7 @@ fn new_nodes_vote_once_they_are_declared() {
 }
 
 #[test]
-fn a_node_that_is_not_new_is_named_with_what_to_do() {
+fn a_used_node_is_reported_with_a_remedy() {
     let scene = undeclared(Durability::Always);
     // The first node was met without keeping every write, and restarted; the second holds a lock; the third
     // is down.
@@ -74,7 +74,7 @@ fn a_node_with_too_many_keys_is_not_new() {
 }
 
 #[test]
-fn the_word_holds_for_nodes_that_do_not_keep_every_write_until_they_restart() {
+fn declaration_of_a_volatile_node_lasts_until_its_restart() {
     let scene = undeclared(Durability::Volatile);
     declares(&scene, 0, [NEW; 3], "…");
     scene.restart(&[0], Data::Lost);
@@ -83,7 +83,7 @@ fn the_word_holds_for_nodes_that_do_not_keep_every_write_until_they_restart() {
 }
 
 #[test]
-fn a_node_that_something_else_is_against_is_declared_without_a_vote_at_once() {
+fn declaring_a_node_does_not_lift_an_unrelated_quarantine() {
     let scene = undeclared(Durability::Always);
     scene.redis(0, "SET k v");
     scene.redis(0, "CONFIG SET maxmemory-policy allkeys-lru");
@@ -99,7 +99,7 @@ fn a_node_that_something_else_is_against_is_declared_without_a_vote_at_once() {
 /// The order of events: `init` shows the nodes and asks; one of them restarts, and may have forgotten a lock
 /// of the meantime; the answer is yes.
 #[test]
-fn nodes_that_restart_before_the_answer_are_shown_again() {
+fn nodes_that_restart_before_confirmation_are_shown_again() {
     for (command, question) in [
         ("init", "Are these nodes new?"),
         ("nodes forget", "Clear the records of clients?"),

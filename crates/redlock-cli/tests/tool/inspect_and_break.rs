@@ -32,7 +32,7 @@ fn a_held_lock_is_shown_with_its_owner_its_time_and_its_fence() {
 }
 
 #[test]
-fn a_script_learns_from_the_exit_code_whether_somebody_holds_it() {
+fn exit_code_shows_whether_the_lock_is_held() {
     let scene = Scene::new(5);
     scene.json("inspect k", 1, &json!({ "state": "not_held" }));
     // Too few keys for a quorum, and certainly so.
@@ -59,7 +59,7 @@ fn a_script_learns_from_the_exit_code_whether_somebody_holds_it() {
 }
 
 #[test]
-fn a_broken_lock_is_gone_and_its_holder_told() {
+fn break_removes_the_lock_and_its_holder_sees_the_loss() {
     let scene = Scene::new(5);
     let holder = holder(&scene);
     scene.kill(&[4]);
@@ -115,7 +115,7 @@ fn readers_and_permits_are_broken_too() {
 
 /// redlock-rs and rslock use random bytes as the value of a lock.
 #[test]
-fn a_holder_whose_name_is_no_text_is_shown_and_broken() {
+fn a_holder_with_a_binary_value_is_shown_and_broken() {
     let scene = Scene::new(3);
     scene.all(r#"EVAL 'return redis.call("SET", KEYS[1], "\255\27[2J", "PX", 60000)' 1 k"#);
     let owner = r"\xff\u{1b}[2J";
@@ -130,7 +130,7 @@ fn a_holder_whose_name_is_no_text_is_shown_and_broken() {
 }
 
 #[test]
-fn too_few_answers_are_no_success() {
+fn too_few_replies_are_a_failure() {
     let scene = Scene::new(5);
     scene.hold("k", &[0, 1, 2]);
     scene.kill(&[0, 1, 3]);
@@ -152,7 +152,7 @@ fn too_few_answers_are_no_success() {
 /// `break` removed the key from the third one, and said with exit code 0 that nobody held the lock. `list` does not
 /// know either.
 #[test]
-fn keys_on_silent_nodes_of_one_of_two_lists_still_hold() {
+fn keys_on_silent_nodes_of_either_list_may_still_hold_the_lock() {
     let scene = Scene::new(6);
     let next = [3, 4, 5].map(|node| scene.cluster.url(node)).join(",");
     let both = format!("{} --set=next_nodes={next}", scene.nodes(&[0, 1, 2]));
@@ -168,7 +168,7 @@ fn keys_on_silent_nodes_of_one_of_two_lists_still_hold() {
 
 /// The bug: where it was not known whether readers held the lock, `break --readers` removed none of them.
 #[test]
-fn readers_that_may_hold_are_removed_too() {
+fn break_also_removes_possible_readers() {
     let scene = Scene::new(3);
     scene
         .run("run --shared --hold-at-least=60s k -- true")
@@ -182,7 +182,7 @@ fn readers_that_may_hold_are_removed_too() {
 
 /// Nodes that lost their data have answered: it is of no use to wait until "they are back".
 #[test]
-fn nodes_that_may_have_forgotten_a_lock_are_told_from_silent_ones() {
+fn nodes_with_state_loss_are_distinguished_from_silent_nodes() {
     let scene = Scene::new(3);
     scene.restart(&[0, 1, 2], Data::Lost);
     scene
@@ -191,7 +191,7 @@ fn nodes_that_may_have_forgotten_a_lock_are_told_from_silent_ones() {
 }
 
 #[test]
-fn it_asks_on_a_terminal_and_refuses_elsewhere() {
+fn break_prompts_on_a_terminal_and_refuses_elsewhere() {
     let scene = Scene::new(3);
     scene.hold("k", &[0, 1, 2]);
     for command in ["break k", "init", "nodes forget"] {
@@ -245,7 +245,7 @@ fn only_the_holder_that_was_shown_is_broken() {
 
 /// The bug: "the holder continues until it notices" of a job that had ended.
 #[test]
-fn only_a_holder_that_still_works_is_said_to_continue() {
+fn only_an_active_holder_is_reported_as_continuing() {
     let scene = Scene::new(3);
     scene.run("run --hold-at-least=1h ended -- false").ends(1);
     let _holder = scene.holder("run --hold-at-least=1h runs", "ready");
@@ -262,7 +262,7 @@ fn only_a_holder_that_still_works_is_said_to_continue() {
 
 /// The order of events: `break` shows one of two readers and asks; another one comes; the answer is yes.
 #[test]
-fn who_has_come_beside_those_that_were_shown_stays() {
+fn break_spares_a_reader_that_arrived_after_the_prompt() {
     let scene = Scene::new(3);
     let read = |owner| scene.holder(&format!("run --shared --set=owner={owner} k"), owner);
     let first = read("first");
@@ -295,7 +295,7 @@ fn each_owner_whose_key_is_removed_is_shown() {
 /// The name of the lock is that of a hash of an application. The bug: `run` said that another owner held it,
 /// `inspect` that nobody did, `break` that there was nothing to break, and `elect` waited without a word.
 #[test]
-fn data_of_an_application_is_called_by_its_name() {
+fn application_data_is_identified_as_such() {
     let scene = Scene::new(3);
     scene.all("HSET k name x");
     let says = "a key of another type under this name";

@@ -11,7 +11,7 @@ fn hold(scene: &Scene, owner: &str, arguments: &str) -> Running {
 }
 
 #[test]
-fn since_when_a_lock_is_held_and_who_waits() {
+fn list_shows_hold_time_and_waiters() {
     let scene = Scene::new(3);
     let _holder = hold(&scene, "web-1", "job");
     let _waiters = ["web-2", "web-3"].map(|owner| {
@@ -32,7 +32,7 @@ fn since_when_a_lock_is_held_and_who_waits() {
 }
 
 #[test]
-fn locks_readers_and_slots_are_listed_by_the_beginning_of_their_names() {
+fn locks_readers_and_slots_are_listed_by_prefix() {
     let scene = Scene::new(3);
     scene.json("list", 1, &json!({ "locks": [] }));
     let _holders = [
@@ -83,7 +83,7 @@ fn only_a_job_that_has_ended_has_a_sixth_column() {
 
 /// The bug: the exit code was 1, "no lock is held", where `inspect` said that it did not know.
 #[test]
-fn what_cannot_be_known_is_no_no() {
+fn unknown_state_is_not_reported_as_no_locks() {
     let scene = Scene::new(3);
     let holder = hold(&scene, "a", "secret");
     let app = scene.nodes_as("app", "~app:* ~redlock-quorum:* &* +@all");
@@ -102,7 +102,7 @@ fn what_cannot_be_known_is_no_no() {
 
 /// The bug: "none", with exit code 1, beside a lock whose name came behind a thousand keys of an application.
 #[test]
-fn a_lock_behind_the_keys_of_an_application_is_not_denied() {
+fn a_lock_behind_many_application_keys_is_not_reported_absent() {
     let scene = Scene::new(3);
     scene.all(r#"EVAL 'for i = 1, 1100 do redis.call("SET", "session:" .. i, "x") end' 0"#);
     scene.hold("zeta", &[0, 1, 2]);

@@ -45,7 +45,7 @@ fn a_key_that_is_gone_when_the_command_ends_is_a_loss_too() {
 
 /// The bug: nothing told this loss from that of a quorum.
 #[test]
-fn a_command_that_took_longer_than_allowed_is_told_so() {
+fn a_command_that_exceeds_its_time_limit_is_reported() {
     let text = "redlock: the lock on \"k\" reached its max_hold of 300ms…";
     Scene::new(3)
         .run("run --set=max_hold=300ms k -- sleep 60")

@@ -27,7 +27,7 @@ fn subcommands() -> Vec<String> {
 const HIDDEN: [&str; 4] = ["chaos-client", "chaos-launcher", "run-exec", "run-guardian"];
 
 #[test]
-fn completions_know_every_subcommand_and_nothing_that_is_hidden() {
+fn completions_cover_exactly_the_visible_subcommands() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = output(&format!("completions {shell}"));
         for subcommand in subcommands() {
@@ -84,7 +84,7 @@ fn the_help_of_every_subcommand_has_examples() {
 }
 
 #[test]
-fn the_help_of_every_subcommand_has_the_exit_codes_that_it_ends_with() {
+fn help_of_every_subcommand_lists_its_exit_codes() {
     let mut checked = 0;
     for (code, line) in LINES.iter().chain(WITHOUT_A_QUORUM) {
         // Of several commands in a line, the code is that of the last.

@@ -33,7 +33,7 @@ fn stage(scene: &Scene, lists: &str, code: i32, stage: &str) -> Value {
 }
 
 #[test]
-fn a_change_from_its_beginning_to_its_end() {
+fn a_membership_change_runs_to_completion() {
     let scene = Scene::new(5);
     let former = lists(&scene, [0, 1, 2], &[]);
     let both = lists(&scene, [0, 1, 2], &[2, 3, 4]);
@@ -137,7 +137,7 @@ fn a_list_without_a_quorum_is_not_steady() {
 /// The bug: `doctor` sent a host with a forgotten list here, the nodes forgot the others, and the host ran the nightly job
 /// again.
 #[test]
-fn nodes_forget_nobody_who_is_there() {
+fn forget_keeps_active_clients() {
     let scene = Scene::new(5);
     let five = scene.nodes(&[0, 1, 2, 3, 4]);
     let three = scene.nodes(&[0, 1, 2]);

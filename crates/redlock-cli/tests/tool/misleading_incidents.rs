@@ -10,7 +10,7 @@ use crate::support::{Scene, eventually};
 /// The bug: docs/operations.md did not say that new servers have to be declared new. Clients that were restarted with
 /// both lists got no lock for 24 s.
 #[test]
-fn one_redis_becomes_three_without_a_pause() {
+fn one_redis_grows_to_three_nodes_without_downtime() {
     let scene = Scene::of(LocalCluster::builder().undeclared());
     let urls = scene.cluster.urls();
     let former = scene.nodes(&[0]);
@@ -29,7 +29,7 @@ fn one_redis_becomes_three_without_a_pause() {
 
 /// The bug: "two of you may hold one lock", although the node had no vote until that was over.
 #[test]
-fn a_node_that_was_emptied_divides_nobody() {
+fn a_wiped_node_causes_no_split_brain_warning() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run job", "ready");
     scene.redis(2, "FLUSHALL");
@@ -85,7 +85,7 @@ fn a_lock_that_is_broken_while_a_node_is_down_has_to_be_broken_again() {
 /// no vote by that, "start it" where the only member that the settings named was down, and "CLUSTER FORGET" alone for
 /// members that were well, but announced other ports.
 #[test]
-fn a_redis_cluster_is_told_of_as_one_node() {
+fn a_redis_cluster_is_reported_as_one_node() {
     let members = LocalCluster::builder().nodes(4);
     let scene = Scene::of(members.cluster_mode(ClusterMode::Joined { masters: 3 }));
     let one = scene.nodes(&[0]);

@@ -6,7 +6,7 @@ use crate::support::Scene;
 /// three nodes. The job exited with 69, because "clients used another server in its place": it took the
 /// monitor for clients of other nodes.
 #[test]
-fn looking_stops_no_job() {
+fn monitoring_does_not_block_jobs() {
     let scene = Scene::new(3);
     for node in 0..3 {
         for (command, code) in [

@@ -28,7 +28,7 @@ fn parts<'a>(begin: &'a str, end: &'a str) -> impl Iterator<Item = &'static str>
 }
 
 #[test]
-fn the_page_can_be_replayed() {
+fn documented_procedures_can_be_replayed() {
     let lines = parts("```console\n", "```").flat_map(str::lines);
     let commands = lines.filter_map(|line| line.strip_prefix("$ ").or(line.strip_prefix("> ")));
     let commands = commands.collect::<Vec<_>>().join("\n");
@@ -97,7 +97,7 @@ fn servers() -> [Vec<(&'static str, &'static str)>; 2] {
 }
 
 #[test]
-fn its_servers_keep_every_write_and_its_commands_exist() {
+fn documented_servers_are_durable_and_documented_commands_exist() {
     for settings in servers() {
         assert!(settings.len() >= 5, "{settings:?}");
         let mut builder = LocalCluster::builder().nodes(1);
@@ -123,7 +123,7 @@ fn its_servers_keep_every_write_and_its_commands_exist() {
 /// The bug: after the restart of a node, the loop of docs/operations.md hid what it waited for, and never
 /// ended where something else was wrong.
 #[test]
-fn between_two_restarts_there_is_something_to_wait_for() {
+fn documented_restart_loop_reports_what_it_waits_for() {
     let scene = Scene::of(LocalCluster::builder().durability(Durability::Volatile));
     let wait = |options: &str| {
         scene.run(&format!(

@@ -43,7 +43,7 @@ by = "2s"
 /// What breaks first depends on the machine, so that a run which lacks something is followed by another one.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_plain_redlock_breaks_in_each_way_and_both_judges_see_it() {
+fn both_checkers_detect_each_failure_of_plain_redlock() {
     // Two kinds of violations; and a mutex, a lock with readers, and registers that check tokens.
     let mut unseen = vec![
         "overlap",
@@ -160,7 +160,7 @@ const CASES: [(&[&str], bool); 10] = [
 ];
 
 #[test]
-fn the_second_judge_knows_a_lock_from_something_else() {
+fn second_checker_separates_valid_from_invalid_histories() {
     for (calls, is_lock) in CASES {
         let mut lines = Vec::new();
         for call in calls {

@@ -18,7 +18,7 @@ fn run(scene: &Scene, options: &str) -> Ended {
 /// The node's uptime is no evidence. Only the node's record, written at the first observation, can end the
 /// quarantine.
 #[test]
-fn a_promoted_node_is_believed_again_when_its_time_is_over() {
+fn a_promoted_node_votes_again_after_its_quarantine() {
     let scene = Scene::new(1);
     run(&scene, "--no-wait").ends(0);
     let master = LocalCluster::builder().nodes(1);
@@ -53,7 +53,7 @@ fn a_promoted_node_is_believed_again_when_its_time_is_over() {
 /// The bug: `run` advised `redlock init` after each restart, and `init` then let nodes vote that had just
 /// forgotten a lock, without a word about it.
 #[test]
-fn nobody_is_sent_to_declare_new_what_has_restarted() {
+fn declaring_new_is_not_suggested_for_a_restarted_node() {
     let scene = Scene::of(LocalCluster::builder().durability(Durability::Volatile));
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0, 1, 2], Data::Lost);
@@ -93,7 +93,7 @@ fn a_wait_that_covers_a_quarantine_waits_it_out_and_says_so_once() {
 /// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop after a
 /// restart in docs/operations.md only looked, and never ended.
 #[test]
-fn a_job_before_each_look_ends_a_quarantine() {
+fn running_a_job_before_each_check_lets_a_quarantine_end() {
     let scene = Scene::new(3);
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0], Data::Lost);
@@ -105,7 +105,7 @@ fn a_job_before_each_look_ends_a_quarantine() {
 }
 
 #[test]
-fn quiet_fails_and_waits_without_a_word() {
+fn quiet_suppresses_failure_and_wait_messages() {
     let scene = Scene::new(1);
     scene.restart(&[0], Data::Lost);
     run(&scene, "-q --no-wait").quietly(69);

@@ -129,7 +129,7 @@ fn check(scene: &Scene, lines: &[(i32, &str)]) {
 }
 
 #[test]
-fn exit_codes() {
+fn exit_codes_stay_compatible() {
     let scene = Scene::new(3);
     scene.hold("taken", &[0, 1, 2]);
     scene.write("redlock.toml", "max_wait = \"20s\"\n");
@@ -139,7 +139,7 @@ fn exit_codes() {
 }
 
 #[test]
-fn objects() {
+fn json_output_stays_compatible() {
     let scene = Scene::new(3);
     scene.write("wrong.toml", "tll = 5\n");
     let _holders = [
@@ -154,7 +154,7 @@ fn objects() {
 }
 
 #[test]
-fn objects_of_runs_with_nodes_of_their_own() {
+fn json_output_of_runs_on_local_nodes_stays_compatible() {
     let scene = Scene::new(1);
     let playing = printed("nodes of its own").into_iter().map(|expected| {
         let line = format!("exec {}", expected["line"].as_str().unwrap());

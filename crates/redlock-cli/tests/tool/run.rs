@@ -10,7 +10,7 @@ use crate::processes::{children, is_running, kill};
 use crate::support::{Scene, eventually};
 
 #[test]
-fn without_a_quorum_it_is_69_and_the_dead_nodes_are_named() {
+fn no_quorum_exits_with_69_and_names_the_dead_nodes() {
     let scene = Scene::new(5);
     scene.kill(&[0, 2, 4]);
     let [first, second, third] = [0, 2, 4].map(|node| scene.name(node));
@@ -45,7 +45,7 @@ fn a_signal_ends_the_wait_and_leaves_no_key() {
 /// one that could not be started, although it had announced itself.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_command_that_is_over_before_redlock_looks_keeps_its_exit_code() {
+fn a_command_that_exits_immediately_keeps_its_exit_code() {
     let scene = Scene::new(1);
     for _ in 0..20 {
         let mut tool = scene.start("run k -- sh -c 'exit 3'");
@@ -95,7 +95,7 @@ fn the_tool_and_its_guardian_have_few_threads() {
 
 /// The bugs: "not found" of a script that is there, and no word of a command that the kernel had killed.
 #[test]
-fn what_keeps_a_command_from_its_work_is_told() {
+fn start_failures_and_kills_of_the_command_are_explained() {
     let scene = Scene::new(1);
     scene.write("job.sh", "#!/bin/sh\r\necho hi\r\n");
     scene.shell("chmod +x job.sh").finish().ends(0);
@@ -132,7 +132,7 @@ fn a_lock_is_renewed_whatever_the_settings_say() {
 /// The bug: it ended the command, because it compared the time with what it had been told before.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_guardian_that_stood_still_ends_no_healthy_command() {
+fn a_paused_guardian_does_not_kill_a_healthy_command() {
     let scene = Scene::new(3);
     let tool = scene.holder("run --ttl=6s k", "ready");
     let guardian = children(tool.id())[0];

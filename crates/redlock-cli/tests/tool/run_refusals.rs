@@ -27,7 +27,7 @@ fn the_holder_is_named_and_the_exit_code_is_the_callers_choice() {
 
 /// A job that would never run again must not go unnoticed.
 #[test]
-fn data_of_an_application_is_told_even_if_a_conflict_is_a_success() {
+fn application_data_is_reported_even_if_conflicts_exit_with_success() {
     let scene = Scene::new(1);
     scene.redis(0, "HSET k field value");
     scene
@@ -41,7 +41,7 @@ fn data_of_an_application_is_told_even_if_a_conflict_is_a_success() {
 }
 
 #[test]
-fn a_run_under_one_of_the_same_key_does_not_wait_for_itself() {
+fn a_nested_run_of_the_same_key_does_not_wait_for_itself() {
     let scene = Scene::new(3);
     let told = "redlock: \"k\" is held by the enclosing `redlock run` (process …would deadlock…";
     // The same nodes by other names.
@@ -67,7 +67,7 @@ fn a_run_under_one_of_the_same_key_does_not_wait_for_itself() {
 
 /// A process with the environment of a run that is over may lock.
 #[test]
-fn a_process_that_a_run_has_left_may_lock_the_same_key() {
+fn a_process_that_outlives_its_run_may_lock_the_same_key() {
     let scene = Scene::new(3);
     let left = "until [ -e go ]; do sleep 0.02; done; redlock run k -- touch ran";
     scene
@@ -79,7 +79,7 @@ fn a_process_that_a_run_has_left_may_lock_the_same_key() {
 }
 
 #[test]
-fn other_clients_with_another_list_are_told_and_refused() {
+fn conflicting_node_lists_are_reported_and_refused() {
     let scene = Scene::new(6);
     let five = scene.nodes(&[0, 1, 2, 3, 4]);
     // The bug: one job that wanted all nodes stopped everybody, although any two of its quorums and theirs
@@ -111,7 +111,7 @@ fn other_clients_with_another_list_are_told_and_refused() {
 
 /// The bug: after one command with `--node` and one of the three nodes of a crontab, all jobs ended with 78.
 #[test]
-fn a_part_of_the_nodes_is_refused_while_the_longer_list_is_in_use() {
+fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
     let scene = Scene::new(3);
     let job = "run --no-wait job -- true";
     let service = scene.holder("run ready", "ready");
@@ -142,7 +142,7 @@ fn a_part_of_the_nodes_is_refused_while_the_longer_list_is_in_use() {
 /// The bugs: `members` raised an alarm after a job that had asked for more votes, and `doctor` had no word for
 /// those who used other nodes, if they came later.
 #[test]
-fn members_and_doctor_judge_the_lists_of_others_alike() {
+fn members_and_doctor_agree_about_other_node_lists() {
     let scene = Scene::new(4);
     let [ours, theirs] = [scene.nodes(&[0, 1, 2]), scene.nodes(&[0, 1, 3])];
     let judged = |code| {

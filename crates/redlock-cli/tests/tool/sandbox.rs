@@ -50,7 +50,7 @@ fn a_terminal_reaches_the_command() {
 
 /// The bug: the kernel gives the first process of a container no signal that it does not handle.
 #[test]
-fn a_signal_ends_each_command_that_is_the_first_process() {
+fn a_signal_stops_each_command_running_as_pid_1() {
     if !is_possible() {
         return;
     }

@@ -42,7 +42,7 @@ fn run(directory: &Path, settings: &str, key: &str, arguments: &str, code: i32) 
 }
 
 #[test]
-fn no_secret_is_shown_whatever_is_said() {
+fn no_output_contains_a_secret() {
     let authority = Authority::new("ours");
     let files = authority.issue("127.0.0.1", Validity::Now);
     let key = fs::read_to_string(&files.key).unwrap();
@@ -144,7 +144,7 @@ fn no_secret_is_logged() {
 /// does not know `AUTH` answers with its arguments, cut short after 128 bytes. The log and `doctor` repeated
 /// both.
 #[test]
-fn no_secret_is_shown_that_a_server_repeats() {
+fn secrets_echoed_by_a_server_are_masked() {
     let servers = LocalCluster::builder().nodes(1);
     let servers = servers
         .directive("rename-command", "AUTH \"\"")
@@ -171,7 +171,7 @@ fn no_secret_is_shown_that_a_server_repeats() {
 /// The bug: a node's URL was echoed with its password when it was given as a file name, or as the
 /// value of another setting.
 #[test]
-fn no_secret_of_a_url_in_the_wrong_place_is_shown() {
+fn secrets_in_a_misplaced_url_are_masked() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = "nodes = [\"redis://a\"]\n";
     // Errors quote only the beginning of a long value, which here ends within the password.
@@ -209,7 +209,7 @@ fn no_secret_of_a_url_in_the_wrong_place_is_shown() {
 
 /// Messages about a command line repeat parts of it.
 #[test]
-fn no_secret_of_a_wrong_command_line_is_shown() {
+fn secrets_in_an_invalid_command_line_are_masked() {
     let directory = tempfile::tempdir().unwrap();
     let urls = "redis://h,redis://u:in-the-url@plain@h";
     for (arguments, part) in [

@@ -47,7 +47,7 @@ fn a_lock_outlives_the_server_that_took_it() {
 }
 
 #[test]
-fn addresses_that_others_reach_need_a_password() {
+fn non_loopback_addresses_require_a_password() {
     let scene = Scene::new(1);
     scene
         .run("serve --listen 0.0.0.0:0")
@@ -61,7 +61,7 @@ fn addresses_that_others_reach_need_a_password() {
 /// The order of events: a node hangs with a `SET` that it has yet to read, its client is told that too few nodes answer,
 /// the server ends, and the node goes on. The bug: the log said "stopped", and nobody had the lock for an hour.
 #[test]
-fn a_server_that_ends_in_an_outage_names_the_locks_that_nobody_has() {
+fn shutdown_during_an_outage_logs_orphaned_locks() {
     let scene = Scene::new(3);
     let (tool, address) = serve(&scene, "");
     scene.cluster.pause(0).unwrap();
@@ -76,7 +76,7 @@ fn a_server_that_ends_in_an_outage_names_the_locks_that_nobody_has() {
 
 /// Without the wait, the node would take the lock after the end of the server.
 #[test]
-fn a_server_that_ends_waits_for_its_releases() {
+fn shutdown_waits_for_pending_releases() {
     let scene = Scene::new(3);
     let (tool, address) = serve(&scene, "");
     scene.cluster.pause(0).unwrap();
@@ -91,7 +91,7 @@ fn a_server_that_ends_waits_for_its_releases() {
 }
 
 #[test]
-fn an_address_may_be_a_port() {
+fn listen_address_may_be_a_bare_port() {
     let scene = Scene::new(1);
     for (listen, expected) in [
         ("0", "127.0.0.1:"),

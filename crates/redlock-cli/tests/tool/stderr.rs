@@ -44,7 +44,7 @@ fn a_stderr_that_is_closed_full_or_not_read_changes_nothing() {
 }
 
 #[test]
-fn what_is_said_last_is_read_by_who_reads() {
+fn last_message_is_flushed_before_exit() {
     let scene = Scene::new(3);
     scene.hold("k", &[0, 1, 2]);
     for _ in 0..20 {

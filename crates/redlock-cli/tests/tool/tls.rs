@@ -7,7 +7,7 @@ use crate::support::{Ended, Scene, shell};
 
 /// This variable decides which CAs the system trusts. A test cannot change it for its own process.
 #[test]
-fn the_cas_that_the_system_trusts_are_trusted() {
+fn system_cas_are_trusted() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let files = ours.issue("127.0.0.1", Validity::Now);
     let servers = LocalCluster::builder().nodes(1).tls(files);
@@ -27,7 +27,7 @@ fn the_cas_that_the_system_trusts_are_trusted() {
 }
 
 #[test]
-fn a_system_that_trusts_nobody_is_a_mistake_in_the_settings() {
+fn an_empty_system_trust_store_is_a_settings_error() {
     let nobody = "exec env SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nowhere";
     let check = "redlock config check --node rediss://a --node rediss://b";
     let ended = Ended::of(&mut shell(&format!("{nobody} {check}")));

@@ -8,7 +8,7 @@ use crate::support::{Scene, assert_fits, assert_like};
 const TUNE: &str = "tune --duration=1s";
 
 #[test]
-fn each_setting_has_a_verdict_and_the_exit_code_is_theirs() {
+fn verdicts_of_the_settings_determine_the_exit_code() {
     let scene = Scene::new(3);
     for (drift, verdict) in [("0.01", "keep"), ("0", "unsafe")] {
         let ended = scene.run(&format!(
@@ -83,7 +83,7 @@ fn a_file_that_cannot_grow_stays_as_it_was() {
 /// The bugs: the file got other line ends, and one that cannot be changed was found out when all was
 /// measured.
 #[test]
-fn a_file_of_windows_stays_one() {
+fn windows_line_endings_are_preserved() {
     let scene = Scene::new(3);
     let text = "\u{feff}clock_drift_floor = \"1ms\" # ours\r\n";
     scene.write("redlock.toml", text);
@@ -101,7 +101,7 @@ fn a_file_of_windows_stays_one() {
 }
 
 #[test]
-fn what_does_not_answer_is_told_and_without_a_quorum_nothing_is_proposed() {
+fn unreachable_nodes_are_reported_and_proposals_need_a_quorum() {
     let scene = Scene::new(3);
     scene.kill(&[0]);
     let shown = scene.type_at(&format!("{TUNE} --plot=/dev/null"), "", 0);

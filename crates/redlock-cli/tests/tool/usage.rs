@@ -3,7 +3,7 @@
 use crate::support::{Ended, shell};
 
 #[test]
-fn wrong_usage_is_64() {
+fn usage_errors_exit_with_64() {
     for (arguments, text) in [
         ("", "…Usage: redlock…"),
         ("no-such-subcommand", "…unrecognized subcommand…"),
@@ -43,7 +43,7 @@ fn help_and_version_are_no_errors_and_show_no_password() {
 }
 
 #[test]
-fn settings_that_cannot_be_used_are_78_and_show_no_password() {
+fn invalid_settings_exit_with_78_and_show_no_password() {
     let node = "redis://127.0.0.1:1";
     let long_value = format!("elect --value {} k", "x".repeat(257));
     let longer = "…so `ttl` does not have to cover the work…; raise the limit with --max-ttl or `--set max_ttl=...`…";

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_command_s_end_is_reported_as_by_a_shell() {
+fn exit_status_follows_shell_conventions() {
     // The status of wait(2): the code in the second byte, the signal in the low seven bits.
     let table = [
         (0, 0),

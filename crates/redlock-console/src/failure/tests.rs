@@ -5,7 +5,7 @@ use super::*;
 
 /// `docs/messages.md` has what `redlock run` says of its lock, as it is printed.
 #[test]
-fn what_run_says_of_its_lock_is_in_the_table_of_messages() {
+fn lock_messages_of_run_are_documented() {
     let key = "job".to_owned();
     let command = ExitStatus::from_raw(15);
     let max_hold = Loss::MaxHold {

@@ -40,7 +40,7 @@ fn a_table_is_aligned_on_a_terminal_and_tab_separated_elsewhere() {
 }
 
 #[test]
-fn a_table_that_is_too_wide_goes_on_below() {
+fn a_table_that_is_too_wide_wraps() {
     let narrow = bare(&table().render(terminal(20)));
     let expected = "NODE      ROLE\na:1       master\nbbbbb:22  master\n\n\
                         NODE      CLOCK\na:1       +1 ms\nbbbbb:22  +1 ms\n";
@@ -51,7 +51,7 @@ fn a_table_that_is_too_wide_goes_on_below() {
 
 /// The bug: each line contained one word.
 #[test]
-fn a_terminal_without_a_size_has_a_usual_one() {
+fn unknown_terminal_size_uses_a_default() {
     assert_eq!(
         (
             width_or_default(0),
@@ -63,7 +63,7 @@ fn a_terminal_without_a_size_has_a_usual_one() {
 }
 
 #[test]
-fn text_is_filled_on_a_terminal_alone() {
+fn text_is_wrapped_only_on_a_terminal() {
     let filled = terminal(14).fill("- ", "one two three four");
     assert_eq!(filled, "- one two\n    three four");
     assert_eq!(
@@ -89,7 +89,7 @@ fn percentiles_are_values_that_occurred() {
 }
 
 #[test]
-fn a_text_cannot_end_its_element() {
+fn markup_in_element_text_is_escaped() {
     assert_eq!(
         escaped("\"a\" < b & c\u{1b}\n"),
         "&quot;a&quot; &lt; b &amp; c  "

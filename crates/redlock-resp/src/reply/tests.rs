@@ -51,7 +51,7 @@ fn table() -> [(Reply, &'static str, &'static str); 13] {
 }
 
 #[test]
-fn each_protocol_has_its_own_words() {
+fn resp2_and_resp3_have_their_own_encodings() {
     for (reply, old, new) in table() {
         for (protocol, expected) in [(Protocol::Resp2, old), (Protocol::Resp3, new)] {
             let mut out = Vec::new();
@@ -62,7 +62,7 @@ fn each_protocol_has_its_own_words() {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn reply_encoding_round_trips() {
     for (reply, _, wire) in table() {
         let is_one = !matches!(
             reply,
@@ -75,7 +75,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn what_is_not_a_reply_is_an_error() {
+fn a_malformed_reply_is_an_error() {
     let nested = "*1\r\n".repeat(DEPTH_MAX + 1);
     let table = [
         ("", io::ErrorKind::UnexpectedEof),

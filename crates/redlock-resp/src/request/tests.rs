@@ -18,7 +18,7 @@ fn a_request_is_read_whole_or_not_at_all() {
 }
 
 #[test]
-fn what_is_no_request_is_said() {
+fn a_malformed_request_is_an_error() {
     let limits = Limits {
         arguments: 2,
         bytes: 3,
@@ -37,7 +37,7 @@ fn what_is_no_request_is_said() {
 }
 
 #[test]
-fn numbers_are_plain() {
+fn only_plain_decimal_numbers_parse() {
     for (text, wanted) in [
         ("7", Some(7)),
         ("-7", Some(-7)),

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn what_is_no_request_ends_the_conversation() {
+fn a_malformed_request_closes_the_connection() {
     let long = format!("*1\r\n${}\r\n", REQUEST_BYTES_MAX + 1);
     for wrong in [
         "POST / HTTP/1.1\r\n",
@@ -21,7 +21,7 @@ fn what_is_no_request_ends_the_conversation() {
 }
 
 #[test]
-fn a_request_may_be_one_line() {
+fn inline_requests_are_accepted() {
     let mut bytes = &b"\r\n set  k 1\tNX \r\n*1\r\n$4\r\nPING\r\nPI"[..];
     assert_eq!(next_request(&mut bytes), Ok(Some(Vec::new())));
     let words = ["set", "k", "1", "NX"].map(|word| word.as_bytes().to_vec());

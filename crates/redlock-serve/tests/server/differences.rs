@@ -141,7 +141,7 @@ const DIFFERENT: [Difference; 14] = [
 ];
 
 #[test]
-fn one_redis_and_the_server_differ_where_the_list_says_so() {
+fn differences_from_redis_match_the_documented_list() {
     let one = LocalCluster::start(1).unwrap();
     let nodes = LocalCluster::start(3).unwrap();
     let options = Options::default();

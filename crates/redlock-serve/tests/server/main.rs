@@ -293,7 +293,7 @@ fn a_lock_is_extended_and_released_by_its_value() {
 }
 
 #[test]
-fn what_is_refused_begins_with_the_words_that_clients_look_for() {
+fn errors_have_the_prefixes_that_clients_expect() {
     let conversation = r#"
         a: SET k 1 PX 1000 => -REFUSED…add NX
         a: SET k 1 NX EX 86401 => -REFUSED…the limit of 86400s
@@ -375,7 +375,7 @@ fn a_script_is_carried_out_on_the_value_that_it_read() {
 
 /// One holder reads its value, is late, and deletes the key of the next one, who has another server.
 #[test]
-fn the_old_mistake_ends_no_lock() {
+fn a_late_get_then_del_spares_the_next_holder() {
     let conversation = "
         a: SET k a NX PX 1000 => +OK
         a: GET k => a
@@ -398,7 +398,7 @@ fn the_old_mistake_ends_no_lock() {
 /// Threads share connections. The bug: a connection remembered a lock that had run out, and refused to delete the next
 /// one, which a thread had taken by another connection and released in time.
 #[test]
-fn a_pool_deletes_what_its_host_has_taken() {
+fn pooled_connections_can_delete_locks_of_their_host() {
     let conversation = "
         a: SET k 1 NX PX 100 => +OK
         b: SET k 2 NX PX 60000 ~> +OK
@@ -411,7 +411,7 @@ fn a_pool_deletes_what_its_host_has_taken() {
 /// The bug: after one holder that was late, the next correct `DEL` was refused, and all runs were skipped until
 /// that lock expired.
 #[test]
-fn a_late_holder_does_not_keep_the_next_lock_from_its_release() {
+fn a_late_holder_does_not_block_the_next_release() {
     let conversation = "
         a: SET k a NX PX 100 => +OK
         a: EXISTS k ~> :0
@@ -428,7 +428,7 @@ fn a_late_holder_does_not_keep_the_next_lock_from_its_release() {
 /// The order of events: a late `DEL` sees that its lock still lasts, because another server has extended it; the lock
 /// is released and taken; the `DEL` is carried out. The bug: it released the new lock.
 #[test]
-fn a_late_delete_spares_who_comes_while_it_runs() {
+fn a_late_delete_spares_a_lock_acquired_concurrently() {
     let scene = Scene::new();
     let (port, _server) = scene.serve_patiently(pending());
     let [mut late, mut next] = [Client::connect(port), scene.client()];
@@ -490,7 +490,7 @@ fn empty_transaction_checks_every_watched_lock() {
 /// The bug: `EXEC` answered a list of errors, which most libraries take for "done", so that each client went on as the
 /// holder.
 #[test]
-fn what_a_transaction_cannot_do_is_refused_with_the_whole_of_it() {
+fn an_unsupported_command_fails_the_whole_transaction() {
     let table = [
         ("SET l 1 NX PX 60000", "-ERR not in…one lock"),
         ("SET k 1 NX EX 86401", "-ERR not in…the limit of 86400s"),
@@ -525,7 +525,7 @@ fn what_a_transaction_cannot_do_is_refused_with_the_whole_of_it() {
 
 /// python-redis-lock 4, walrus and Spring's `PUB_SUB_LOCK` tell others of a release. Who waits for that is refused.
 #[test]
-fn a_script_may_tell_others_that_it_releases_the_lock() {
+fn a_release_script_may_publish_a_notification() {
     let conversation = r#"
         a: SET k me NX PX 60000 => +OK
         a: EVAL 'redis.call("del",KEYS[2]) redis.call("lpush",KEYS[2],1) redis.call("pexpire",KEYS[2],9) return redis.call("del",KEYS[1])' 2 k signal => :1
@@ -543,7 +543,7 @@ fn a_script_may_tell_others_that_it_releases_the_lock() {
 }
 
 #[test]
-fn a_command_with_too_many_names_is_told_so() {
+fn a_command_with_too_many_names_is_refused() {
     let scene = Scene::new();
     let mut client = scene.client();
     let names = " k".repeat(1025);
@@ -570,7 +570,7 @@ fn a_scan_ends_the_connection() {
 /// A connection that all tasks of a process share: replies come in the order of the commands, and those about
 /// one lock run one after the other.
 #[test]
-fn commands_that_come_together_are_answered_in_their_order() {
+fn pipelined_commands_are_answered_in_order() {
     let scene = Scene::new();
     let mut client = scene.client();
     for number in 0..200 {
@@ -588,7 +588,7 @@ fn commands_that_come_together_are_answered_in_their_order() {
 }
 
 #[test]
-fn a_client_that_sends_no_more_is_answered() {
+fn a_half_closed_connection_gets_its_replies() {
     let scene = Scene::new();
     let mut client = scene.client();
     let stream = client.0.get_mut();
@@ -638,7 +638,7 @@ fn nothing_is_served_without_the_password() {
 }
 
 #[test]
-fn one_connection_too_many_is_told_so() {
+fn a_connection_over_the_limit_gets_an_error() {
     let scene = Scene::new();
     let mut options = Options::default();
     options.max_connections = 1;
@@ -652,7 +652,7 @@ fn one_connection_too_many_is_told_so() {
 
 /// "Taken" would be a lie, and so would "free".
 #[test]
-fn an_outage_is_an_error_and_nothing_else() {
+fn an_outage_always_returns_an_error() {
     let scene = Scene::new();
     let mut clients = [scene.client()];
     play(&mut clients, "a: SET k a NX PX 60000 => +OK");
@@ -679,7 +679,7 @@ fn an_outage_is_an_error_and_nothing_else() {
 }
 
 #[test]
-fn a_server_that_stops_in_an_outage_names_what_nobody_has() {
+fn shutdown_during_an_outage_names_orphaned_locks() {
     let scene = Scene::new();
     let (stop, stopped) = oneshot::channel::<()>();
     let stopping = async { drop(stopped.await) };
@@ -703,7 +703,7 @@ fn a_server_that_stops_in_an_outage_names_what_nobody_has() {
 }
 
 #[test]
-fn commands_that_run_are_finished_when_the_server_stops() {
+fn shutdown_completes_running_commands() {
     let scene = Scene::new();
     let (stop, stopped) = oneshot::channel::<()>();
     let stopping = async { drop(stopped.await) };
@@ -721,7 +721,7 @@ fn commands_that_run_are_finished_when_the_server_stops() {
 }
 
 #[test]
-fn a_server_with_a_certificate_speaks_tls_alone() {
+fn a_server_with_a_certificate_accepts_only_tls() {
     let directory = tempfile::tempdir().unwrap();
     let [cert_file, key_file] = ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
     let key = rcgen::KeyPair::generate().unwrap();
@@ -752,7 +752,7 @@ fn a_server_with_a_certificate_speaks_tls_alone() {
 }
 
 #[test]
-fn prometheus_reads_what_was_served() {
+fn prometheus_metrics_count_served_commands() {
     let page = Page::install().unwrap();
     let scene = Scene::new();
     let listening = TcpListener::bind("127.0.0.1:0");

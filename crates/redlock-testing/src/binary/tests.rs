@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_name_is_looked_for_on_the_path_and_a_path_is_taken_as_it_is() {
+fn names_are_searched_on_the_path_and_paths_are_used_directly() {
     let path = OsStr::new("/nonexistent:/bin");
     assert_eq!(
         resolve_executable(Path::new("sh"), path),
@@ -18,7 +18,7 @@ fn a_name_is_looked_for_on_the_path_and_a_path_is_taken_as_it_is() {
 }
 
 #[test]
-fn a_directory_and_a_plain_file_are_no_programs() {
+fn directories_and_plain_files_are_not_executables() {
     assert_eq!(resolve_executable(Path::new("/bin"), OsStr::new("")), None);
     assert_eq!(
         resolve_executable(Path::new("/etc/passwd"), OsStr::new("")),

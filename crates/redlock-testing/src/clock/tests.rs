@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn without_a_compiler_the_reason_is_told() {
+fn a_missing_compiler_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let table = [
         ("/nonexistent/cc", "/nonexistent/cc cannot be run"),

@@ -10,7 +10,7 @@ type Findings = (Vec<[String; 2]>, Vec<(String, u64, Order)>, usize);
 
 proptest! {
     #[test]
-    fn the_sweep_finds_what_comparing_all_pairs_finds(sections in histories()) {
+    fn sweep_matches_pairwise_comparison(sections in histories()) {
         prop_assert_eq!(sweep(&sections), all_pairs(&sections));
     }
 }

@@ -83,7 +83,7 @@ fn times_in_an_impossible_order_are_reported() {
 }
 
 #[test]
-fn faults_of_timing_can_be_left_out() {
+fn timing_violations_can_be_excluded() {
     let sections = [
         held("a", 10, 40, 5),
         held("b", 20, 40, 4),
@@ -109,7 +109,7 @@ fn a_broken_run_does_not_report_every_pair() {
 }
 
 #[test]
-fn somebody_wins_within_the_bound() {
+fn some_client_must_acquire_within_the_bound() {
     const HEALED: u64 = 100;
     const BOUND: u64 = 50;
     let waiter = |requested_at, left_at| Waiter {
@@ -202,7 +202,7 @@ fn verdicts_read_as_sentences() {
 }
 
 #[test]
-fn what_a_breach_allows_is_set_apart() {
+fn violations_during_a_breached_assumption_are_excused() {
     let breach = |from, until| Breach {
         assumption: Assumption::Clocks,
         from,
@@ -252,7 +252,7 @@ fn what_a_breach_allows_is_set_apart() {
 }
 
 #[test]
-fn a_loss_is_told_in_time_and_stays_one() {
+fn a_loss_must_be_timely_and_final() {
     let loss = |told_at, valid_again_at| LossNotice {
         client: "a".to_owned(),
         resource: "r".to_owned(),

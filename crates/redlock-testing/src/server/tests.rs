@@ -39,7 +39,7 @@ fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
 }
 
 #[test]
-fn a_server_is_known_by_its_process() {
+fn a_server_is_identified_by_its_process() {
     let table = [
         (
             Reply::Bulk("# Server\r\nprocess_id:12\r\nrun_id:a\r\n".into()),

@@ -2,7 +2,7 @@ use super::*;
 
 /// The faults of a released report depend on these numbers.
 #[test]
-fn a_seed_decides_all_numbers_for_good() {
+fn seeded_sequence_is_stable_across_versions() {
     let mut random = Random::new(7);
     let rolls: Vec<u64> = (0..5).map(|_| random.below(1000)).collect();
     assert_eq!(rolls, [389, 16, 900, 582, 452]);

@@ -36,7 +36,7 @@ fn release(server: &Server, locks: &str) -> String {
 }
 
 #[test]
-fn each_of_many_is_released_as_it_would_be_by_itself() {
+fn batched_release_matches_individual_releases() {
     let server = Server::start();
     server.run_command("MSET a ours b theirs twice second e ours");
     server.run_command("SADD list member");
@@ -47,7 +47,7 @@ fn each_of_many_is_released_as_it_would_be_by_itself() {
 }
 
 #[test]
-fn those_who_wait_are_called_for_each() {
+fn batched_release_notifies_the_waiters_of_each_lock() {
     const LOCKS: [&str; 4] = ["ours", "theirs", "absent", "list"];
     let server = Server::start();
     server.run_command("MSET ours ours theirs theirs");
@@ -81,7 +81,7 @@ fn those_who_wait_are_called_for_each() {
 }
 
 #[test]
-fn an_empty_queue_is_nobodys() {
+fn an_empty_queue_argument_notifies_no_waiter() {
     let server = Server::start();
     server.run_command("MSET quiet ours loud ours");
     for lock in ["quiet", "loud"] {

@@ -166,7 +166,7 @@ fn notified(client: &str) -> String {
 }
 
 #[test]
-fn each_script_does_what_its_lua_file_does() {
+fn native_scripts_match_their_lua_files() {
     compare_with_lua_on_redis(Version::Redis7, true, 20_000);
 }
 
@@ -257,7 +257,7 @@ fn a_client_that_cannot_be_marked_is_notified_only_once() {
 /// One line for all: readers that are next to each other are let in together, and a writer that
 /// came later follows them, also if it keeps new readers out.
 #[test]
-fn each_is_notified_in_its_turn() {
+fn clients_are_notified_in_queue_order() {
     let mut scene = Scene::new(false, "one two writer late");
     scene.run("SET lock token");
     for waiter in [

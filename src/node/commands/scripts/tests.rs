@@ -9,7 +9,7 @@ use crate::verification::support::Server;
 /// The bug: PEXPIRE came after the write. Where it was not permitted any more, a reader's key, an
 /// intent or a queue stayed for good, and a reader's key keeps everybody from writing.
 #[test]
-fn no_key_is_made_that_cannot_expire() {
+fn no_key_is_created_without_an_expiry() {
     let server = Server::start();
     server.run_command("SET written token PX 600000");
     server.run_command("ACL SETUSER default -pexpire");
@@ -29,7 +29,7 @@ fn no_key_is_made_that_cannot_expire() {
 /// The bug: the release took a lock that it could not read for another owner's, and the lock stayed
 /// for its whole TTL.
 #[test]
-fn a_lock_that_cannot_be_read_is_not_taken_for_released() {
+fn an_unreadable_lock_is_not_reported_as_released() {
     let server = Server::start();
     let (owner, reader) = ("SET lock token", "ZADD lock 1 token");
     server.run_command(reader);
@@ -57,7 +57,7 @@ fn a_lock_that_cannot_be_read_is_not_taken_for_released() {
 /// Several callers in one call get what each would get alone: none has a lock of another one, and
 /// one that is denied leaves nothing to the next.
 #[test]
-fn callers_of_one_call_exclude_each_other() {
+fn callers_in_one_batch_exclude_each_other() {
     let server = Server::start();
     let callers = "9000 2 first second third";
     let text = |text: &str| Reply::Bulk(text.to_owned());
@@ -80,7 +80,7 @@ fn callers_of_one_call_exclude_each_other() {
 /// The bug: the field of a writer that had died lived on for as long as other writers came, and
 /// kept readers out in between.
 #[test]
-fn a_dead_writers_intent_does_not_live_on_with_the_others() {
+fn a_dead_writers_intent_expires_independently() {
     let server = Server::start();
     let intend = |wait: &str| server.eval(INTEND.text(), "intents", wait);
     let waits = || server.run_command("HLEN intents").int();

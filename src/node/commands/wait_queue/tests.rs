@@ -102,7 +102,7 @@ impl Server {
 }
 
 #[test]
-fn a_release_calls_the_one_that_came_first() {
+fn a_release_notifies_the_earliest_waiter() {
     let server = Server::start();
     let mut clients = server.subscribe("a b");
     server.lock("me");
@@ -123,7 +123,7 @@ fn a_release_calls_the_one_that_came_first() {
 }
 
 #[test]
-fn a_client_that_is_gone_is_dropped_and_the_next_called() {
+fn a_dead_client_is_dropped_and_the_next_is_notified() {
     let (server, gone) = Server::start().with_waiting("gone here");
     drop(gone);
     // The server notices the end of a connection with some delay.
@@ -157,7 +157,7 @@ fn polls_remove_clients_that_are_gone_while_the_lock_is_held() {
 /// A standby is killed and restarted again and again while the lock is held. The bug: its entries
 /// added up, and the release gave up before it reached the only live waiter.
 #[test]
-fn a_waiter_in_a_crash_loop_leaves_nothing_before_a_live_one() {
+fn a_crash_looping_waiter_leaves_no_entries_ahead_of_a_live_one() {
     let server = Server::start();
     let mut clients = server.subscribe("live");
     server.lock("me");
@@ -184,7 +184,7 @@ fn a_poll_is_nine_commands() {
 }
 
 #[test]
-fn a_release_of_nothing_calls_too_but_not_over_again() {
+fn releasing_a_missing_key_notifies_only_once() {
     let (server, _clients) = Server::start().with_waiting("a b");
     assert_eq!(server.release("other"), 0, "it is somebody else's");
     assert_eq!(server.queue(), "a, b");
@@ -195,7 +195,7 @@ fn a_release_of_nothing_calls_too_but_not_over_again() {
 }
 
 #[test]
-fn nobody_comes_before_those_that_wait() {
+fn a_new_client_cannot_overtake_waiters() {
     let (server, _clients) = Server::start().with_waiting("a b");
     server.release("me");
     assert!(server.register("late ''") > 0, "a is about to come");
@@ -205,7 +205,7 @@ fn nobody_comes_before_those_that_wait() {
 /// A host stands still with two waiters, and the node takes their connections for alive. The bug:
 /// each of them was notified in vain, and kept the lock free until somebody looked again.
 #[test]
-fn where_a_notified_client_does_not_come_the_lock_is_for_whoever_asks() {
+fn any_client_may_acquire_if_the_notified_one_does_not() {
     let (server, _clients) = Server::start().with_waiting("a b alive");
     server.release("me");
     while server.answer("alive 3 eager 1")[0] != 0 {}
@@ -213,7 +213,7 @@ fn where_a_notified_client_does_not_come_the_lock_is_for_whoever_asks() {
 }
 
 #[test]
-fn the_turn_is_told_to_whoever_asks_first_of_all() {
+fn first_client_to_register_for_a_free_lock_gets_the_turn() {
     let server = Server::start();
     let _clients = server.subscribe("a b");
     assert_eq!(server.register("b 2"), 0, "free, and nobody else is there");
@@ -233,7 +233,7 @@ fn the_turn_is_told_to_whoever_asks_first_of_all() {
 }
 
 #[test]
-fn whoever_leaves_passes_the_call_on() {
+fn a_leaving_client_passes_its_notification_on() {
     let (server, mut clients) = Server::start().with_waiting("a b c");
     assert_eq!(server.leave("c"), 0, "the lock is held");
     server.release("me");
@@ -245,7 +245,7 @@ fn whoever_leaves_passes_the_call_on() {
 
 /// A queue that is broken, or forbidden to our user, must not affect the lock.
 #[test]
-fn a_release_releases_whatever_the_queue_is() {
+fn release_succeeds_despite_a_broken_or_forbidden_queue() {
     let (server, _clients) = Server::start().with_waiting("a");
     server.run_command("ACL SETUSER default resetchannels -publish -time");
     assert_eq!(server.release("me"), 3);
@@ -257,7 +257,7 @@ fn a_release_releases_whatever_the_queue_is() {
 }
 
 #[test]
-fn where_nobody_can_be_called_the_first_is_waited_for() {
+fn first_waiter_keeps_its_turn_without_publish_permission() {
     let (server, _clients) = Server::start().with_waiting("a b");
     server.run_command("ACL SETUSER default -publish");
     assert_eq!(server.release("me"), 3);
@@ -272,7 +272,7 @@ fn where_nobody_can_be_called_the_first_is_waited_for() {
 /// notification was negative.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_call_of_the_future_keeps_nobody_waiting() {
+fn a_notification_dated_in_the_future_blocks_no_waiter() {
     type Find = fn(&Server) -> i64;
     let register: Find = |server| server.register("late ''");
     let leave: Find = |server| server.leave("late");
@@ -332,7 +332,7 @@ fn scores_out_of_range_keep_nobody_waiting() {
 
 /// Clients of earlier versions may poll after minutes, where a thousand wait.
 #[test]
-fn a_queue_ends_by_itself_and_nobody_shortens_its_life() {
+fn a_queue_expires_and_its_ttl_is_never_shortened() {
     let (server, _clients) = Server::start().with_waiting("a");
     let left = || server.run_command(format!("PTTL {QUEUE}")).int().unwrap();
     assert!((1..=10_000).contains(&left()));
@@ -344,7 +344,7 @@ fn a_queue_ends_by_itself_and_nobody_shortens_its_life() {
 /// Where many wait, they sleep for long, and nobody would keep readers out for a writer that has
 /// become the first.
 #[test]
-fn where_many_wait_the_first_is_told_so() {
+fn first_client_of_a_long_queue_is_notified_of_its_rank() {
     let (server, mut clients) = Server::start().with_waiting("a b c");
     server.leave("a");
     assert_eq!(server.release("me"), 3);
@@ -360,7 +360,7 @@ fn where_many_wait_the_first_is_told_so() {
 }
 
 #[test]
-fn each_learns_whether_others_wait_before_it() {
+fn each_client_learns_whether_others_are_ahead() {
     let server = Server::start();
     let _clients = server.subscribe("a b c");
     let ahead = |client| server.answer(&format!("{client} eager {GRACE}"))[1];
@@ -375,7 +375,7 @@ fn each_learns_whether_others_wait_before_it() {
 /// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was
 /// sent again after `NOSCRIPT`, ran behind its removal, and kept readers out.
 #[tokio::test]
-async fn an_intent_does_not_run_behind_its_removal() {
+async fn intent_is_not_set_after_its_removal() {
     let server = Server::start();
     let redlock = Redlock::connect(server.0.urls()).await.unwrap();
     redlock.ready(Duration::from_secs(30)).await.unwrap();

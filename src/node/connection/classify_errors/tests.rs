@@ -3,7 +3,7 @@ use super::*;
 /// Texts of real servers. The first words are how redis-rs displays an error without a code of its
 /// own.
 #[test]
-fn errors_without_a_code_are_told_apart_by_their_text() {
+fn errors_without_a_code_are_classified_by_text() {
     let kind_of = |said: &str| from_generic_error(said).kind();
     let table = [
         ("max number of clients reached", "too many clients"),
@@ -57,7 +57,7 @@ fn errors_without_a_code_are_told_apart_by_their_text() {
 }
 
 #[test]
-fn only_what_a_server_says_of_its_own_accord_is_a_cause() {
+fn only_unsolicited_server_errors_count_as_a_cause() {
     let kind = |bytes: &[u8]| from_first_bytes(bytes).map(|failure| failure.kind());
     assert_eq!(
         kind(b"-ERR max number of clients reached\r\n"),

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
+fn both_time_decoders_agree_and_need_a_complete_reply() {
     let inbound = |bytes: &[u8]| ReadBuffer {
         bytes: bytes.to_vec(),
         from: 0,
@@ -30,7 +30,7 @@ fn a_time_is_the_same_number_in_both_ways_and_only_when_it_is_complete() {
 }
 
 #[test]
-fn a_reply_is_what_redis_rs_would_make_of_it() {
+fn replies_decode_as_in_redis_rs() {
     let replies: [&[u8]; 20] = [
         b"=7\r\ntxt:a\r\n\r\n",
         b"=5\r\nmkd:a\r\n",

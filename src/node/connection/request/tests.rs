@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn each_key_has_a_digit_of_its_own() {
+fn reply_shape_requires_one_digit_per_key() {
     let fits = |shape: ReplyShape, digits: &str| shape.accepts(&Value::BulkString(digits.into()));
     assert!(fits(ReplyShape::Digits(2), "10") && fits(ReplyShape::OneOrDigits(2), "30"));
     for wrong in ["1", "111", "1-", "14", ""] {

@@ -69,7 +69,7 @@ fn the_members_and_the_master_of_our_slot_are_read() {
 }
 
 #[test]
-fn what_proves_no_master_is_none() {
+fn an_inconclusive_reply_yields_no_master() {
     let table = [
         (NODES, "bb", "another server has taken the address"),
         (

@@ -38,7 +38,7 @@ async fn an_address_that_drops_packets_is_not_waited_for() {
 
 /// The bug: every attempt to connect left another thread behind.
 #[tokio::test]
-async fn one_look_up_of_a_host_at_a_time() {
+async fn lookups_of_one_host_do_not_overlap() {
     static ASKED: AtomicUsize = AtomicUsize::new(0);
     static IS_SILENT: AtomicBool = AtomicBool::new(true);
     let dns = |_: &str| {

@@ -136,7 +136,7 @@ fn two_clients_never_find_different_masters() {
 }
 
 #[test]
-fn the_address_is_the_old_masters_from_the_promotion_on() {
+fn sentinel_reply_during_a_promotion_names_the_old_master() {
     let parse = |changed: &[(&str, &str)]| {
         let fields = [
             ("ip", "a"),

@@ -39,7 +39,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn validity_windows_do_not_overlap_and_everybody_gets_on() {
+async fn validity_windows_do_not_overlap_and_all_clients_progress() {
     if environment::python().is_none() {
         return;
     }

@@ -9,7 +9,7 @@ use crate::client::{CRATES, Foreign, LIBRARIES};
 use crate::{LONG, NODES, RESOURCE, SLACK, environment, ours, values};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_holds_is_denied_to_the_other() {
+async fn each_implementation_respects_the_others_lock() {
     for implementation in implementations() {
         let (cluster, mut theirs, redlock) = scene(implementation).await;
         theirs.lock(LONG).expect(implementation);
@@ -38,7 +38,7 @@ async fn who_holds_is_denied_to_the_other() {
 /// Each client releases a lock that it no longer holds, because its keys are gone and the other client has
 /// acquired the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_removes_the_others_key() {
+async fn neither_implementation_removes_the_others_key() {
     for implementation in implementations() {
         let (cluster, mut theirs, redlock) = scene(implementation).await;
         let guard = redlock.mutex(RESOURCE).unwrap().lock().await.unwrap();

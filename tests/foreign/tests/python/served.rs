@@ -19,7 +19,7 @@ const OUTAGE: Duration = Duration::from_secs(2);
 
 /// The locks last longer than the test, so that one that stays after its release is seen.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_for_one_redis_survive_two_of_five() {
+async fn single_redis_programs_survive_two_of_five_nodes_failing() {
     let cluster = LocalCluster::start(NODES).unwrap();
     let nodes = Redlock::builder()
         .nodes(cluster.urls())

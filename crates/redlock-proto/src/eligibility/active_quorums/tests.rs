@@ -7,7 +7,7 @@ fn nodes(nodes: &[usize]) -> NodeSet {
 /// The bugs: whoever had the former list, the next one or only some of the nodes was told that
 /// nobody held a held lock.
 #[test]
-fn keys_count_by_the_lists_that_clients_use() {
+fn keys_are_counted_against_the_node_lists_in_use() {
     // The lists in use, the ids of our nodes, those with the key; and whether somebody holds it, or
     // may.
     type Row = (

@@ -46,7 +46,7 @@ fn gained(rule: DriftAllowance, readings: &[(u64, u64)]) -> u128 {
 }
 
 #[test]
-fn a_gain_is_what_two_clocks_may_not_run_apart() {
+fn a_jump_is_the_clock_gain_beyond_the_allowed_drift() {
     for (readings, expected) in [
         (&[(1_000, 0), (2_000, 32)][..], 22),
         (&[(1_000, 0), (2_000, 30_000)], 29_990),
@@ -70,7 +70,7 @@ fn a_gain_is_what_two_clocks_may_not_run_apart() {
 }
 
 #[test]
-fn the_rate_of_a_clock_is_told_within_what_the_round_trips_hide() {
+fn clock_rate_uncertainty_follows_the_round_trips() {
     let lasting = |sent, received, then| ClockReading {
         sent: ms(sent),
         received: ms(received),

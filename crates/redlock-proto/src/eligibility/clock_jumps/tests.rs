@@ -32,7 +32,7 @@ fn delay(jumps: &ClockJumps, node: usize) -> Option<(Duration, Moment)> {
 }
 
 #[test]
-fn a_standstill_of_our_own_clock_is_over_soon() {
+fn a_pause_of_the_client_clock_delays_grants_only_briefly() {
     let mut jumps = empty_log(3);
     assert!(read(&mut jumps, 0, 10, 3), "all are to be read");
     assert_eq!(
@@ -53,7 +53,7 @@ fn a_standstill_of_our_own_clock_is_over_soon() {
 /// The bug: the lease of a client whose machine had stood still seemed to go on where one node did
 /// not answer, and another one had renewed it.
 #[test]
-fn a_standstill_of_our_own_clock_concerns_nodes_that_do_not_answer() {
+fn a_pause_of_the_client_clock_also_applies_to_silent_nodes() {
     let mut jumps = empty_log(3);
     read(&mut jumps, 0, 10, 3);
     let since =
@@ -66,7 +66,7 @@ fn a_standstill_of_our_own_clock_concerns_nodes_that_do_not_answer() {
 
 /// The bug: the answer was on its way for long, and a lease ended as much too late.
 #[test]
-fn a_lease_ends_earlier_by_what_a_reading_may_hide() {
+fn a_lease_is_shortened_by_the_uncertainty_of_a_clock_reading() {
     let mut jumps = empty_log(1);
     let reading = ClockReading {
         sent: at(10),
@@ -81,7 +81,7 @@ fn a_lease_ends_earlier_by_what_a_reading_may_hide() {
 /// The bug: the first gain was forgotten with the second one. The lease then went on for longer
 /// than its keys, and another client had the lock.
 #[test]
-fn a_long_lease_ends_earlier_by_all_gains_since_it_was_taken() {
+fn a_long_lease_is_shortened_by_all_jumps_since_its_acquisition() {
     let mut jumps = empty_log(1);
     for second in [10, 100, 200, 2_000] {
         read(&mut jumps, 0, second, 3);
@@ -98,7 +98,7 @@ fn a_long_lease_ends_earlier_by_all_gains_since_it_was_taken() {
 }
 
 #[test]
-fn a_clock_that_was_put_ahead_alone_is_heeded_until_earlier_leases_are_over() {
+fn a_minority_clock_jump_delays_grants_until_earlier_leases_expire() {
     let mut jumps = empty_log(5);
     for node in 0..5 {
         read(&mut jumps, node, 10, if node < 2 { 9 } else { 1 });
@@ -135,7 +135,7 @@ fn old_jumps_of_one_period_are_merged_at_the_time_of_the_latest() {
 }
 
 #[test]
-fn only_a_jump_beyond_normal_drift_has_all_clocks_read() {
+fn only_a_jump_beyond_normal_drift_triggers_reading_all_clocks() {
     let mut jumps = ClockJumps::new(Quorum::majority(3), SECOND, SECOND * 20);
     assert!(!read(&mut jumps, 0, 10, 1));
     assert!(read(&mut jumps, 1, 10, 2));

@@ -101,7 +101,7 @@ fn met(id: &str, sequence: u64) -> (String, RecordVersion) {
 }
 
 #[test]
-fn only_what_was_noted_as_durable_and_is_durable_is_kept() {
+fn state_survives_a_restart_only_if_durable_before_and_after() {
     let all = [WEAK, REWRITING, Durability::FULL, REWRITTEN];
     for (old, new) in all.iter().flat_map(|old| all.map(|new| (*old, new))) {
         let look = Observation {
@@ -121,7 +121,7 @@ fn only_what_was_noted_as_durable_and_is_durable_is_kept() {
 }
 
 #[test]
-fn a_process_stays_durable_while_its_file_is_written_anew_but_does_not_become_so() {
+fn an_aof_rewrite_preserves_durability_but_does_not_establish_it() {
     let look = Observation {
         durability: REWRITING,
         ..look(50, "r1")
@@ -134,7 +134,7 @@ fn a_process_stays_durable_while_its_file_is_written_anew_but_does_not_become_so
 }
 
 #[test]
-fn a_promotion_breaks_and_a_replica_that_attaches_does_not() {
+fn a_promotion_is_a_state_loss_but_attaching_a_replica_is_not() {
     for (was_replica, run, memory) in [
         (false, "r1", (10, StateLoss::NoRecord)),
         (true, "r1", (50, StateLoss::Promoted)),
@@ -156,7 +156,7 @@ fn a_promotion_breaks_and_a_replica_that_attaches_does_not() {
 /// The bug: after a failover people were told that a backup was loaded, as soon as a client told
 /// the node of the last changes of its former master.
 #[test]
-fn what_a_promoted_replica_lacks_is_no_rollback() {
+fn writes_missing_on_a_promoted_replica_are_not_a_rollback() {
     let mut look = Observation {
         replication_id: "q",
         was_replica: true,
@@ -173,7 +173,7 @@ fn what_a_promoted_replica_lacks_is_no_rollback() {
 }
 
 #[test]
-fn a_rollback_breaks_once() {
+fn a_rollback_counts_as_one_state_loss() {
     let old = durable();
     let lacks = change("r2", 6);
     assert!(!old.includes_version(&lacks) && old.includes_version(&old.version()));
@@ -191,7 +191,7 @@ fn a_rollback_breaks_once() {
 }
 
 #[test]
-fn a_copy_is_another_node() {
+fn a_copied_record_gets_a_new_node_id() {
     let look = Observation {
         is_copy: true,
         ..look(50, "r2")
@@ -203,7 +203,7 @@ fn a_copy_is_another_node() {
 }
 
 #[test]
-fn no_time_is_later_than_now_after_the_clock_was_set_back() {
+fn recorded_times_are_clamped_after_the_clock_is_set_back() {
     let mut look = Observation {
         evicted_keys: 1,
         peers: vec![met("b", 7)],
@@ -246,7 +246,7 @@ fn evictions_are_noticed_also_by_another_process() {
 }
 
 #[test]
-fn a_longest_lease_is_forgotten_after_as_long_and_no_earlier() {
+fn an_announced_max_ttl_is_kept_until_its_leases_have_expired() {
     // The time is 20 s and a tenth, the margin, and two and a half observation intervals of 2.5 s.
     let kept = 20 + 2 + 2 + 6;
     for (later, is_kept) in [(kept, true), (kept + 1, false)] {
@@ -264,7 +264,7 @@ fn a_longest_lease_is_forgotten_after_as_long_and_no_earlier() {
 /// another node was wiped; the length then seemed to be announced after the wipe, by more than the
 /// margin of 2 s, and did not count for the quarantine.
 #[test]
-fn a_lease_length_counts_from_its_oldest_client_on() {
+fn an_announced_max_ttl_dates_from_its_oldest_client() {
     // The second difference is drift, and not written.
     for (age, first) in [(4_400, 12 * S - 4_400_000), (2_400, 10 * S)] {
         let older = Observation {
@@ -276,7 +276,7 @@ fn a_lease_length_counts_from_its_oldest_client_on() {
 }
 
 #[test]
-fn nothing_grows_without_limit() {
+fn record_size_is_bounded() {
     let mut record = durable();
     for i in 0..100u64 {
         let run = format!("r{i}");
@@ -306,7 +306,7 @@ fn nothing_grows_without_limit() {
 }
 
 #[test]
-fn a_list_that_was_not_told_for_a_while_is_used_anew() {
+fn a_list_announced_after_a_gap_starts_a_new_usage_period() {
     let first = |record: &NodeRecord, seconds| {
         let told = record.then(&tell(seconds, "2 of n b c"));
         told.list("2 of n b c").first_announced / S
@@ -337,7 +337,7 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
 /// had not met it yet took the mark back. Every write made the others ask for `INFO` again, and
 /// 3,000 clients lost locks in that load.
 #[test]
-fn clients_that_leave_a_list_one_after_the_other_write_once() {
+fn clients_leaving_a_list_in_sequence_cause_one_write() {
     let stay = tell(20, "2 of n b c");
     let leave = Observation {
         previous_membership: stay.membership.clone(),
@@ -349,7 +349,7 @@ fn clients_that_leave_a_list_one_after_the_other_write_once() {
 }
 
 #[test]
-fn a_list_is_left_until_somebody_uses_it_again() {
+fn a_list_stays_marked_as_left_until_it_is_used_again() {
     let old = durable().then(&tell(20, "2 of n b c"));
     let change = Observation {
         previous_membership: "2 of n b c".into(),
@@ -369,7 +369,7 @@ fn a_list_is_left_until_somebody_uses_it_again() {
 /// A monitor that named one node alone announced `1 of n`, and its own `max_ttl`. The next job took
 /// the other nodes for new servers, and counted none of their votes.
 #[test]
-fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
+fn a_monitoring_client_records_only_node_facts() {
     let clock = ClockOffset {
         at: 1,
         least: 2,
@@ -414,7 +414,7 @@ fn a_client_that_only_looks_writes_what_it_sees_of_the_node_alone() {
 }
 
 #[test]
-fn a_look_that_sees_nothing_new_writes_nothing() {
+fn unchanged_observation_skips_record_write() {
     let again = |seconds, sequence| Observation {
         peers: vec![met("b", sequence)],
         ..tell(seconds, "2 of n b c")
@@ -430,7 +430,7 @@ proptest::proptest! {
     /// In any order of events, memory begins at a break or stays, and never begins before the
     /// record was made or after now.
     #[test]
-    fn whole_moves_forward_only(looks in proptest::collection::vec((1u64..9, 0usize..3, 0usize..4, proptest::bool::ANY), 1..20)) {
+    fn intact_since_only_moves_forward(looks in proptest::collection::vec((1u64..9, 0usize..3, 0usize..4, proptest::bool::ANY), 1..20)) {
         let (mut now, mut old) = (10, None);
         for (pause, run, kind, was_replica) in looks {
             now += pause;
@@ -452,7 +452,7 @@ proptest::proptest! {
 
 /// Clients with other settings come, stay and go.
 #[test]
-fn the_longest_retention_counts_while_its_client_may_be_there() {
+fn longest_retention_applies_while_its_client_may_be_active() {
     let mut record = NodeRecord::default();
     for (seconds, retention, longest) in
         [(10, 100, 100), (12, 50, 100), (14, 100, 100), (60, 50, 50)]
@@ -470,7 +470,7 @@ fn the_longest_retention_counts_while_its_client_may_be_there() {
 /// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: memory
 /// counted from then, so that the first lock after a night took 22 s.
 #[test]
-fn a_process_that_nobody_had_used_has_nothing_to_forget_since_its_start() {
+fn an_unused_server_is_intact_since_its_start() {
     let mut unused = Observation {
         unused_for: Some(Duration::from_secs(5)),
         durability: WEAK,
@@ -502,7 +502,7 @@ fn a_new_record_notes_earlier_evictions() {
 
 /// A lower version would look like a rollback to the node's peers.
 #[test]
-fn forgetting_the_announcements_makes_a_later_version() {
+fn forgetting_announcements_advances_the_record_version() {
     let record = durable().then(&tell(20, "2 of n b c"));
     let forgotten = record.without_announcements();
     assert!(forgotten.memberships.is_empty() && forgotten.announced_ttls.is_empty());

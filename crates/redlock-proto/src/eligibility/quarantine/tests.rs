@@ -100,7 +100,7 @@ fn until(change: impl FnOnce(&mut [NodeView; 3])) -> Option<u64> {
 }
 
 #[test]
-fn memory_that_is_too_young_counts_when_the_longest_lease_its_drift_and_a_margin_have_passed() {
+fn quarantine_lasts_for_max_ttl_plus_drift_and_margin() {
     // The span is 20 s, a tenth of that, and 2 s.
     let young = judged(|known| known[0] = node("a", 90));
     assert_eq!(young, Some((114, QuarantineCause::NewOrWiped)));
@@ -118,7 +118,7 @@ fn memory_that_is_too_young_counts_when_the_longest_lease_its_drift_and_a_margin
 
 /// A newcomer starts servers on this machine, and a client some seconds later.
 #[test]
-fn new_nodes_of_this_machine_count_from_the_start_of_their_processes() {
+fn new_local_nodes_are_intact_since_process_start() {
     for (are_here, until) in [(true, 114), (false, 123)] {
         let guard = RestartGuard {
             all_nodes_local: are_here,
@@ -133,7 +133,7 @@ fn new_nodes_of_this_machine_count_from_the_start_of_their_processes() {
 }
 
 #[test]
-fn a_longer_lease_counts_whichever_node_tells_of_it_unless_it_was_announced_after_the_break() {
+fn longest_ttl_on_any_node_applies_unless_announced_after_the_state_loss() {
     for (first, end) in [(92, 90 + 68), (93, 114)] {
         let longer = until(|known| {
             known[0] = node("a", 90);
@@ -148,7 +148,7 @@ fn a_longer_lease_counts_whichever_node_tells_of_it_unless_it_was_announced_afte
 /// meet them again, and announces no lease. A job comes three seconds later, when its own
 /// announcement is too late to count.
 #[test]
-fn a_node_that_only_lookers_have_met_since_it_forgot_may_have_forgotten_leases_like_ours() {
+fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
     for announced in [BTreeMap::new(), BTreeMap::from([(20_000, told(93, 100))])] {
         let looked_at = until(|known| {
             known[0] = node("a", 90);
@@ -161,7 +161,7 @@ fn a_node_that_only_lookers_have_met_since_it_forgot_may_have_forgotten_leases_l
 }
 
 #[test]
-fn a_quarantine_does_not_end_by_what_was_heard_before_the_break() {
+fn observations_from_before_the_state_loss_do_not_end_a_quarantine() {
     // It counts from our look at 100 s, unless the other node cannot be asked.
     for (is_up, end) in [(true, 124), (false, 114)] {
         let stale = until(|known| {
@@ -174,7 +174,7 @@ fn a_quarantine_does_not_end_by_what_was_heard_before_the_break() {
 }
 
 #[test]
-fn evicted_locks_keep_a_node_out_unless_that_is_allowed() {
+fn eviction_quarantines_a_node_unless_allowed() {
     let evicted = |eviction| {
         let guard = RestartGuard { eviction, ..GUARD };
         judged_by(guard, |known| {
@@ -190,7 +190,7 @@ fn evicted_locks_keep_a_node_out_unless_that_is_allowed() {
 
 /// The bug: "it is new or has lost its data" of a node whose record was evicted with the locks.
 #[test]
-fn a_record_that_was_evicted_is_no_new_node() {
+fn an_evicted_record_does_not_make_a_node_new() {
     let evicted = judged(|known| {
         known[0] = node("a", 90);
         known[0].record_mut().last_eviction = Some(clock(90));
@@ -201,7 +201,7 @@ fn a_record_that_was_evicted_is_no_new_node() {
 }
 
 #[test]
-fn another_server_at_the_name_waits_since_this_client_saw_it() {
+fn quarantine_of_a_replaced_server_starts_when_the_client_sees_it() {
     let replaced = judged(|known| known[0].replaced_at = Some(at(99)));
     assert_eq!(replaced, Some((123, QuarantineCause::Replaced)));
 }
@@ -232,7 +232,7 @@ const WITH: &str = "2 of b c d";
 const WITHOUT: &str = "2 of a b c";
 
 #[test]
-fn a_newcomer_waits_until_nobody_uses_the_nodes_without_it() {
+fn a_joining_node_waits_until_lists_without_it_are_unused() {
     // The quarantine ends two and a half intervals of 2.5 s, and 24 s, after the last use without
     // `d`; at the earliest 24 s after the others were first announced to `d`.
     let without = [(WITHOUT, used(0, 80))];
@@ -244,7 +244,7 @@ fn a_newcomer_waits_until_nobody_uses_the_nodes_without_it() {
 }
 
 #[test]
-fn whoever_joins_has_no_say_about_those_who_are_there() {
+fn a_later_list_does_not_quarantine_established_nodes() {
     let left = MembershipUsage {
         was_left_by_client: true,
         ..used(0, 98)
@@ -279,7 +279,7 @@ fn whoever_joins_has_no_say_about_those_who_are_there() {
 }
 
 #[test]
-fn a_node_counts_when_all_others_have_been_told_of_it() {
+fn a_node_votes_once_it_is_announced_to_all_peers() {
     for (told, is_up, expected) in [
         (WITHOUT, true, true),
         ("2 of b c ~", true, false),
@@ -295,7 +295,7 @@ fn a_node_counts_when_all_others_have_been_told_of_it() {
 }
 
 #[test]
-fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
+fn no_node_votes_while_a_reachable_node_excludes_our_list() {
     for (kept_out, is_up, expected) in [(0, true, false), (2, true, false), (2, false, true)] {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
         known[kept_out].is_excluded = true;
@@ -310,7 +310,7 @@ fn no_node_counts_while_one_was_not_told_a_list_that_is_kept_out() {
 }
 
 #[test]
-fn looks_are_several_in_the_life_of_a_lease() {
+fn a_lease_spans_several_observation_intervals() {
     for (ttl, every) in [(10, 250), (8_000, 1_000), (60_000, 2_500)] {
         let every = Duration::from_millis(every);
         assert_eq!(observation_interval(Ttl::from_millis(ttl)), every);
@@ -319,7 +319,7 @@ fn looks_are_several_in_the_life_of_a_lease() {
 
 /// Clients that change the node list meet those that have not begun.
 #[test]
-fn a_list_that_ours_meets_is_no_reason_to_wait() {
+fn an_intersecting_list_causes_no_quarantine() {
     let both = "2 of a b c > 2 of b c d";
     for (told, end) in [(both, None), (WITH, Some(130))] {
         let until = until(|known| {

@@ -77,7 +77,7 @@ fn record(fields: &EncodedFields) -> Option<NodeRecord> {
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn record_encoding_round_trips() {
     let plain = NodeRecord {
         is_durable: false,
         is_declared_new: false,
@@ -90,7 +90,7 @@ fn what_is_written_is_read_again() {
 }
 
 #[test]
-fn only_what_differs_is_written() {
+fn only_changed_fields_are_written() {
     let mut later = NodeRecord {
         sequence: 13,
         last_eviction: None,
@@ -115,7 +115,7 @@ fn only_what_differs_is_written() {
 }
 
 #[test]
-fn half_a_record_is_none() {
+fn a_partial_record_counts_as_missing() {
     for name in [
         "id",
         "sequence",

@@ -121,7 +121,7 @@ fn a_vanished_record_starts_a_quarantine() {
 }
 
 #[test]
-fn a_record_that_has_gone_back_starts_one_quarantine() {
+fn a_rolled_back_record_starts_one_quarantine() {
     let (mut client, mut servers) = running();
     servers[0].started = None;
     let older = servers[0].record.clone();

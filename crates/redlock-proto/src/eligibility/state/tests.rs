@@ -311,7 +311,7 @@ fn an_address_with_several_masters_needs_three_clean_probes() {
 }
 
 #[test]
-fn a_clock_jump_is_published_and_has_all_leases_and_nodes_checked() {
+fn a_clock_jump_is_published_and_triggers_a_check_of_all_leases_and_nodes() {
     let (mut client, [mut server, ..]) = running::<3>();
     let published = Arc::clone(client.machine.snapshot());
     let steady = client
@@ -382,7 +382,7 @@ fn a_client_that_has_shut_down_announces_nothing() {
 /// `z`. The first node must learn that the client has left `2 of b c x`, not `2 of c x y`.
 /// Otherwise `2 of b c x` would look like the list of another client.
 #[test]
-fn a_node_learns_that_the_list_is_left_which_it_was_told() {
+fn a_client_leaves_the_list_that_it_announced_to_that_node() {
     let mut servers = [1, 2, 3].map(Server::declared_new);
     let settings = EligibilitySettings {
         new_nodes: NewNodeAssumption::HoldNoLocks,
@@ -664,7 +664,7 @@ fn other_clients_are_checked_once_the_complete_membership_is_announced() {
 }
 
 #[test]
-fn monitoring_tells_our_list_from_a_later_one() {
+fn monitoring_distinguishes_our_list_from_a_later_one() {
     let (mut first, mut servers) = running::<3>();
     let mut others = [1, 8, 9].map(Server::declared_new);
     others[0] = servers[0].clone();

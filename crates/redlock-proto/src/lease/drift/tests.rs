@@ -30,7 +30,7 @@ fn ttl(ms: u64) -> Ttl {
 }
 
 #[test]
-fn the_drift_of_known_ttls() {
+fn drift_matches_known_values() {
     for (ms, drift_us) in [
         (10, 2_100),
         (1_000, 12_000),
@@ -46,7 +46,7 @@ fn the_drift_of_known_ttls() {
 }
 
 #[test]
-fn a_ttl_covers_its_drift_and_little_more() {
+fn ttl_for_validity_adds_only_the_drift() {
     for validity in [0, 9, 10, 999, 20_000, 3_600_000].map(Duration::from_millis) {
         for drift in [
             Drift::USUAL,
@@ -78,7 +78,7 @@ proptest! {
     /// A node's clock is fast and the client's clock is slow, together by at most the factor. The
     /// key still exists at the client's deadline.
     #[test]
-    fn the_deadline_comes_before_the_key_is_gone(
+    fn deadline_precedes_key_expiry(
         ms in 10u64..60_000,
         factor in 0.0f64..0.1,
         share in 0.0f64..=1.0,

@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
-fn the_proposal_is_the_clock_or_more_than_what_was_seen() {
+fn proposal_is_the_clock_or_exceeds_the_highest_seen_token() {
     assert_eq!(propose_token(1_000, 0), Ok(1_000));
     assert_eq!(propose_token(1_000, 999), Ok(1_000));
     assert_eq!(propose_token(1_000, 1_000), Ok(1_001), "strictly more");

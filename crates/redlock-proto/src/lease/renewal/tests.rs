@@ -28,7 +28,7 @@ fn ask(renewal: &mut RenewalState, now: Moment) -> NodeSet {
 }
 
 #[test]
-fn leases_taken_together_are_renewed_apart_and_never_later_than_a_third_of_the_ttl() {
+fn renewals_are_staggered_within_a_third_of_the_ttl() {
     for (spread, due) in [(0.0, 2_000), (0.5, 3_000), (1.0, 4_000)] {
         let next = renewal(spread).next_check();
         assert!(next <= at(due) && at(due - 16) < next, "{next:?}");
@@ -53,7 +53,7 @@ fn a_long_lease_is_renewed_within_the_quarantine_of_a_node_that_forgot_it() {
 }
 
 #[test]
-fn nothing_is_asked_before_it_is_due() {
+fn no_renewal_is_sent_before_it_is_due() {
     assert_eq!(ask(&mut renewal(1.0), at(3_900)), NodeSet::EMPTY);
     assert_eq!(ask(&mut renewal(1.0), at(4_000)), nodes([0, 1, 2, 3, 4]));
 }
@@ -99,7 +99,7 @@ fn a_quorum_ends_the_cycle_and_the_next_is_a_period_later() {
 }
 
 #[test]
-fn a_node_that_hangs_has_one_renewal_to_answer_and_is_asked_again_after_that() {
+fn a_hung_node_has_at_most_one_pending_renewal() {
     let mut renewal = renewal(1.0);
     ask(&mut renewal, at(4_000));
     assert_eq!(ask(&mut renewal, at(4_500)), NodeSet::EMPTY);
@@ -112,7 +112,7 @@ fn a_node_that_hangs_has_one_renewal_to_answer_and_is_asked_again_after_that() {
 }
 
 #[test]
-fn only_what_a_quorum_renewed_heals() {
+fn keys_are_restored_only_after_a_quorum_has_renewed() {
     let mut renewal = renewal(1.0);
     ask(&mut renewal, at(4_000));
     let mut answer = |node, vote| answer(&mut renewal, node, at(4_000), vote);
@@ -128,7 +128,7 @@ fn only_what_a_quorum_renewed_heals() {
 }
 
 #[test]
-fn fewer_never_heal() {
+fn a_minority_of_renewals_restores_no_key() {
     let mut renewal = renewal(1.0);
     ask(&mut renewal, at(4_000));
     for (node, vote) in [
@@ -151,7 +151,7 @@ fn fewer_never_heal() {
 }
 
 #[test]
-fn an_answer_to_an_earlier_cycle_counts_for_nothing_in_this_one() {
+fn a_reply_to_an_earlier_cycle_is_ignored() {
     let mut renewal = renewal(1.0);
     ask(&mut renewal, at(4_000));
     for node in 0..3 {

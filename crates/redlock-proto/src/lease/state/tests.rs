@@ -139,7 +139,7 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
 }
 
 #[test]
-fn a_lock_that_is_lost_ends_by_its_loss_whatever_its_holder_wishes() {
+fn releasing_a_lost_lease_reports_the_loss() {
     let mut hold = held();
     assert_eq!(hold.poll_end(at(987)), None);
     assert_eq!(
@@ -163,7 +163,7 @@ fn an_attempt_fails_as_soon_as_no_quorum_is_left() {
 }
 
 #[test]
-fn too_little_validity_is_no_lock() {
+fn an_attempt_with_too_little_validity_fails() {
     let mut hold = asked(1, FenceProposal::Off);
     hold.granted(0, RaiseOutcome::NoToken);
     let left = Duration::from_millis(500);
@@ -174,7 +174,7 @@ fn too_little_validity_is_no_lock() {
 }
 
 #[test]
-fn a_node_that_knows_the_token_does_not_count_and_a_higher_one_is_raised() {
+fn a_stale_fencing_token_does_not_count_and_is_raised() {
     let mut hold = asked(3, FenceProposal::Token(TOKEN));
     hold.granted(0, RaiseOutcome::Raised);
     hold.granted(1, RaiseOutcome::Stale);
@@ -203,14 +203,14 @@ fn after_a_lost_round_the_next_token_has_a_margin_as_long_as_the_lease_allows() 
 }
 
 #[test]
-fn a_term_that_is_not_new_is_never_replaced() {
+fn a_stale_term_requires_a_new_attempt() {
     let mut hold = asked(1, FenceProposal::Term(TOKEN));
     hold.granted(0, RaiseOutcome::Stale);
     assert_eq!(hold.next_step(at(2)), AttemptStep::RetryWithNewTerm);
 }
 
 #[test]
-fn the_keeper_renews_the_lock_and_sets_lost_keys_again() {
+fn renewer_renews_the_lease_and_restores_lost_keys() {
     let mut hold = held();
     let renewal = RenewalState::new(TTL, hold.sent_at(), stagger_fraction(0));
     hold.start_holding(Some(renewal), None, at(2));
@@ -227,7 +227,7 @@ fn the_keeper_renews_the_lock_and_sets_lost_keys_again() {
 }
 
 #[test]
-fn max_hold_ends_the_lock_whatever_the_nodes_say() {
+fn max_hold_ends_the_lease_despite_renewals() {
     let mut hold = held();
     hold.start_holding(None, Some(Duration::from_millis(100)), at(2));
     assert_eq!(hold.deadline(at(101)), Some(at(102)));
@@ -251,7 +251,7 @@ fn no_command_asks_for_more_than_is_left_of_max_hold() {
 /// bug: the renewal counted for a whole TTL, which hid the gain, so that the guard was valid after
 /// the key had expired.
 #[test]
-fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
+fn renewal_validity_is_capped_by_max_hold() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
     let mut jumps = ClockJumps::new(hold.quorum, Duration::ZERO, TTL.as_duration());
     hold.drift = Drift::NONE;
@@ -268,14 +268,14 @@ fn a_renewal_counts_for_no_longer_than_max_hold_lets_it_ask_for() {
 
 /// After a standstill of the process. The bug: the holder was told to allow a longer `max_hold`.
 #[test]
-fn a_lock_that_expired_before_max_hold_was_over_has_expired() {
+fn expiry_before_max_hold_is_reported_as_expiry() {
     let mut hold = held();
     hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
     assert_eq!(hold.poll_end(at(3000)), Some(EndReason::Expired));
 }
 
 #[test]
-fn the_deadline_itself_is_too_late() {
+fn deadline_is_exclusive() {
     assert_eq!(held().deadline(at(988)), None);
     assert_eq!(held().poll_end(at(988)), Some(EndReason::Expired));
 }
@@ -308,7 +308,7 @@ fn an_extension_needs_a_quorum_and_never_shortens() {
 }
 
 #[test]
-fn a_denied_extension_takes_the_node_away() {
+fn a_denied_extension_removes_the_nodes_vote() {
     let mut hold = held();
     hold.extended(1, 500, 501, Vote::Denied);
     assert_eq!(hold.deadline(at(501)), None);
@@ -318,7 +318,7 @@ fn a_denied_extension_takes_the_node_away() {
 /// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before.
 /// The bug: the lock was lost, although nobody else could get it.
 #[test]
-fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
+fn a_node_with_state_loss_counts_until_its_deadline() {
     let mut hold = held();
     hold.handle_state_loss(NodeId(1), at(400));
     hold.extended(1, 500, 501, Vote::Denied);
@@ -336,7 +336,7 @@ fn a_node_that_has_forgotten_our_keys_counts_until_their_deadline() {
 }
 
 #[test]
-fn a_forgotten_extension_counts_for_no_longer_than_a_quarantine() {
+fn an_extension_lost_by_a_node_counts_for_at_most_a_quarantine() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
     hold.has(0, 0, 60_000);
     hold.handle_state_loss(NodeId(0), at(1));
@@ -362,7 +362,7 @@ fn a_grant_in_quarantine_counts_from_its_first_renewal_on_and_is_released() {
 }
 
 #[test]
-fn released_wherever_the_key_may_be() {
+fn release_goes_to_every_node_that_may_have_the_key() {
     let mut hold = proposed(4, FenceProposal::Off);
     // Node 3 was down, so nothing was ever sent to it.
     for (node, vote) in [(0, Vote::Granted), (1, Vote::Denied), (2, Vote::Unknown)] {
@@ -457,7 +457,7 @@ fn a_grant_from_before_a_denial_does_not_count() {
 proptest! {
     /// The deadline is the latest time that some subset of q nodes guarantees, and no later.
     #[test]
-    fn the_deadline_is_what_the_best_q_nodes_guarantee(
+    fn deadline_is_the_latest_that_a_quorum_guarantees(
         nodes in prop::collection::vec(prop::option::of(0u64..1_000_000), 1..=7),
         above_majority in 0usize..4,
     ) {
@@ -480,7 +480,7 @@ proptest! {
     }
 
     #[test]
-    fn a_grant_never_shortens(sent in prop::collection::vec((0u64..1000, 0u64..1000), 1..20)) {
+    fn a_grant_never_shortens_the_lease(sent in prop::collection::vec((0u64..1000, 0u64..1000), 1..20)) {
         let mut hold = of_exact_clocks(1, QuorumSize::Majority);
         let mut highest = None;
         for (sent, ms) in sent {

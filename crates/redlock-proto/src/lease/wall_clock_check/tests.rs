@@ -18,7 +18,7 @@ fn first(clocks: impl IntoIterator<Item = u64>) -> Vec<(NodeId, u64)> {
 }
 
 #[test]
-fn fewer_clocks_than_a_quorum_say_nothing() {
+fn fewer_clocks_than_a_quorum_give_no_verdict() {
     assert_eq!(skew_from_median(of(3), &first([5_000]), 0), Duration::ZERO);
     assert!(!is_confirmed_by_quorum(of(3), first([5_000]), 5_000, MAX));
     assert!(!is_confirmed_by_quorum(
@@ -30,7 +30,7 @@ fn fewer_clocks_than_a_quorum_say_nothing() {
 }
 
 #[test]
-fn a_wrong_clock_is_confirmed_by_no_wrong_node_alone() {
+fn one_wrong_node_cannot_confirm_a_wrong_clock() {
     let (right, wrong) = (1_000, 900_000);
     assert_eq!(
         skew_from_median(of(3), &first([right, wrong]), wrong),
@@ -65,7 +65,7 @@ fn a_wrong_clock_is_confirmed_by_no_wrong_node_alone() {
 }
 
 #[test]
-fn the_bound_belongs_to_what_is_near() {
+fn skew_bound_is_inclusive() {
     assert!(
         is_confirmed_by_quorum(of(1), first([1_000]), 1_060, MAX)
             && is_confirmed_by_quorum(of(1), first([1_060]), 1_000, MAX)

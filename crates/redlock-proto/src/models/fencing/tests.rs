@@ -31,7 +31,7 @@ fn base_model(rule: Rule, walls: &[u8]) -> FencingModel {
 }
 
 #[test]
-fn two_attempts_whatever_they_propose() {
+fn two_attempts_get_ordered_tokens_for_any_proposals() {
     for walls in [[1, 1], [1, 3], [3, 1]] {
         let name = format!("fencing, two attempts that propose {walls:?}");
         let model = base_model(Rule::Shipped, &walls);
@@ -40,7 +40,7 @@ fn two_attempts_whatever_they_propose() {
 }
 
 #[test]
-fn three_attempts() {
+fn three_attempts_get_ordered_tokens() {
     let model = FencingModel {
         initial_scores: vec![[0, 0, 1]],
         rounds: 1,
@@ -60,7 +60,7 @@ fn three_attempts() {
 /// If a node loses its scores, concurrent attempts may get the same token. Sequential attempts
 /// still get increasing tokens, as long as their wall clock readings increase.
 #[test]
-fn nodes_that_forget_while_clocks_agree() {
+fn tokens_grow_despite_state_loss_while_clocks_agree() {
     for losses in [1, 2] {
         let name = format!("fencing, nodes forget {losses} times, clocks grow");
         let model = FencingModel {
@@ -77,7 +77,7 @@ fn nodes_that_forget_while_clocks_agree() {
 }
 
 #[test]
-fn wrong_rules_are_found_wrong() {
+fn model_rejects_incorrect_rules() {
     let forgetful = FencingModel {
         losses: 1,
         ..base_model(Rule::Shipped, &[1, 1])

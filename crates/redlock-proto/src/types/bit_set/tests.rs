@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn nodes_come_and_go() {
+fn nodes_are_inserted_and_removed() {
     let mut set = NodeSet::first_n(5);
     set.remove(NodeId(1));
     assert_eq!(

@@ -15,7 +15,7 @@ fn several_resources_are_sorted() {
 }
 
 #[test]
-fn a_set_of_keys_has_each_place() {
+fn key_set_holds_every_index() {
     let all = KeySet::first_n(KEYS_MAX);
     assert_eq!(all.iter().count(), KEYS_MAX);
     let some: KeySet = [0, 7, KEYS_MAX - 1].into_iter().collect();

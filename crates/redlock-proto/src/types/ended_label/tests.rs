@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
-fn other_labels_say_nothing_of_an_end() {
+fn other_labels_do_not_parse_as_ended_labels() {
     for label in [
         "",
         "host:12",
@@ -18,7 +18,7 @@ fn other_labels_say_nothing_of_an_end() {
 
 proptest! {
     #[test]
-    fn any_end_is_read_back(at_ms: u64, exit_code: Option<u8>, owner: String) {
+    fn ended_label_round_trips(at_ms: u64, exit_code: Option<u8>, owner: String) {
         let ended = EndedLabel { at_ms, exit_code, owner: &owner };
         let label = ended.to_string();
         prop_assert_eq!(EndedLabel::parse(&label), Some(ended));

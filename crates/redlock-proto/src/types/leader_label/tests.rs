@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
-fn other_labels_are_not_a_leaders() {
+fn other_labels_do_not_parse_as_leader_labels() {
     for label in [
         "",
         "host:12",
@@ -18,7 +18,7 @@ fn other_labels_are_not_a_leaders() {
 
 proptest! {
     #[test]
-    fn any_value_is_read_back(term: u64, since_ms: u64, value: String) {
+    fn leader_label_round_trips(term: u64, since_ms: u64, value: String) {
         let label = format_leader_label(term, since_ms, &value);
         prop_assert_eq!(LeaderLabel::parse(&label), Some(LeaderLabel { term, since_ms, value: &value }));
     }

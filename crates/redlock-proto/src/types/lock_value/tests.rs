@@ -2,7 +2,7 @@ use super::*;
 use crate::types::Token;
 
 #[test]
-fn an_owner_is_what_stands_before_the_random_part() {
+fn owner_is_the_text_before_the_random_part() {
     let owner = |value: &[u8]| LockValue::new(value).readable_owner();
     assert_eq!(owner(Token::new("host:12", 7).as_bytes()), "host:12");
     let leader = crate::types::format_leader_label(7, 8, "host:80");
@@ -37,7 +37,7 @@ fn an_owner_is_what_stands_before_the_random_part() {
 }
 
 #[test]
-fn what_cannot_be_printed_is_escaped() {
+fn unprintable_characters_are_escaped() {
     let owner = |value: &[u8]| LockValue::new(value).readable_owner();
     assert_eq!(owner(b"\xff\xfe"), r"\xff\xfe");
     assert_eq!(
@@ -70,6 +70,6 @@ fn only_a_plausible_uuid_has_a_time() {
 }
 
 #[test]
-fn a_value_keeps_bytes_that_are_no_text() {
+fn a_value_preserves_binary_bytes() {
     assert_eq!(LockValue::new(b"\xff\0a").as_bytes(), b"\xff\0a");
 }

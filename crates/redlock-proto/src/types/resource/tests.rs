@@ -29,7 +29,7 @@ fn resource_names_are_checked() {
 }
 
 #[test]
-fn prefix_and_name_together_make_no_internal_key() {
+fn prefix_and_name_cannot_form_an_internal_key() {
     for (prefix, name) in [
         ("redlock-", "quorum:node"),
         ("r", "edlock-quorum:"),

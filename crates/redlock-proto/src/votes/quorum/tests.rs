@@ -26,7 +26,7 @@ fn any_two_quorums_intersect_and_bounds_are_kept() {
 }
 
 #[test]
-fn known_sizes() {
+fn quorum_sizes_match_known_values() {
     for (nodes, needed, spare) in [
         (1, 1, 0),
         (2, 2, 0),
@@ -122,7 +122,7 @@ proptest! {
     /// Clients of the present list alone, of both, and of the next list alone: only the first and
     /// the last may miss each other.
     #[test]
-    fn a_joint_quorum_meets_every_quorum_of_either_list(quorum in joints()) {
+    fn a_joint_quorum_intersects_every_quorum_of_either_list(quorum in joints()) {
         for both in subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)) {
             for list in quorum.lists() {
                 for one in subsets(quorum).filter(|nodes| list.is_met_by(*nodes)) {
@@ -133,7 +133,7 @@ proptest! {
     }
 
     #[test]
-    fn the_smallest_quorum_and_the_failures_that_are_always_survived(quorum in joints()) {
+    fn smallest_quorum_and_tolerated_failures_are_computed(quorum in joints()) {
         let smallest = subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)).map(NodeSet::len).min();
         prop_assert_eq!(smallest, Some(quorum.smallest_quorum_size()));
         let fatal = subsets(quorum).filter(|nodes| !quorum.is_met_without(*nodes)).map(NodeSet::len).min();
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn the_highest_value_is_what_the_best_nodes_that_are_enough_have(
+    fn highest_value_reached_by_a_quorum_matches_brute_force(
         quorum in joints(),
         values in prop::collection::vec(prop::option::of(0u64..20), 14),
     ) {

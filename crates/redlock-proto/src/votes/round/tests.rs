@@ -131,7 +131,7 @@ fn a_lock_is_denied_when_no_quorum_can_have_its_keys() {
 
 /// The bug: a round ended early with one denial, and the others seemed to be down.
 #[test]
-fn one_denial_is_no_answer_of_a_quorum() {
+fn one_denial_does_not_decide_a_round() {
     let mut round = Round::new(Quorum::new(3, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Denied);
     assert!(!round.has_quorum_of_replies());
@@ -140,7 +140,7 @@ fn one_denial_is_no_answer_of_a_quorum() {
 }
 
 #[test]
-fn two_of_four_votes_each_way_is_a_loss_for_both() {
+fn a_tie_of_four_votes_fails_both_attempts() {
     // node-redlock waits for ever in this case, because it gives up only on a quorum of denials.
     let mut round = Round::new(Quorum::new(4, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Granted);

@@ -14,7 +14,7 @@ fn five_tries_200_ms_apart() {
 }
 
 #[test]
-fn no_attempts_means_one() {
+fn zero_attempts_means_one_attempt() {
     assert_eq!(
         RetryPolicy::fixed(0, MS(1)).decide_retry(1, 0),
         RetryDecision::GiveUp
@@ -22,7 +22,7 @@ fn no_attempts_means_one() {
 }
 
 #[test]
-fn the_limit_doubles_up_to_the_longest() {
+fn backoff_limit_doubles_up_to_the_maximum() {
     let retry = RetryPolicy::exponential(MS(5), MS(200));
     let limits: Vec<_> = [1, 2, 3, 6, 7, 40, u32::MAX]
         .map(|attempt| retry.decide_retry(attempt, u64::MAX))
@@ -47,7 +47,7 @@ fn an_empty_range_is_a_pause_of_zero() {
 }
 
 #[test]
-fn the_longest_duration_is_no_overflow() {
+fn maximum_duration_does_not_overflow() {
     let RetryDecision::RetryAfter(pause) =
         RetryPolicy::exponential(Duration::MAX, Duration::MAX).decide_retry(u32::MAX, u64::MAX)
     else {
@@ -61,7 +61,7 @@ fn the_longest_duration_is_no_overflow() {
 
 proptest! {
     #[test]
-    fn never_longer_than_the_longest(attempt in 1u32.., random: u64, first in 0u64..10_000, longest in 0u64..10_000) {
+    fn backoff_never_exceeds_the_maximum(attempt in 1u32.., random: u64, first in 0u64..10_000, longest in 0u64..10_000) {
         let pause = RetryPolicy::exponential(MS(first), MS(longest)).decide_retry(attempt, random);
         let RetryDecision::RetryAfter(pause) = pause else { panic!("exponential never gives up") };
         prop_assert!(pause <= MS(longest));

@@ -41,7 +41,7 @@ fn waiting(reply: QueueReply) -> HeadState {
 }
 
 #[test]
-fn after_a_denial_the_queue_node_alone_is_asked() {
+fn after_a_denial_only_the_queue_node_is_polled() {
     let mut head_state = HeadState::new(false);
     assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
     head_state.lose();
@@ -76,7 +76,7 @@ fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
 }
 
 #[test]
-fn it_looks_again_once_a_second_whatever_it_was_told() {
+fn head_polls_once_a_second_regardless_of_the_reply() {
     for reply in [others(60_000), QueueReply::HeldWithoutExpiry] {
         for random in [NONE, ALL] {
             let mut head_state = waiting(reply);
@@ -90,7 +90,7 @@ fn it_looks_again_once_a_second_whatever_it_was_told() {
 /// A client far back in the queue polls rarely, and has to keep readers out once it is the first.
 /// The reply to its last poll may arrive after the message, and is older.
 #[test]
-fn whoever_becomes_the_first_looks_within_a_second() {
+fn a_client_that_becomes_first_polls_within_a_second() {
     const LONG: Duration = Duration::from_secs(15);
     let asleep = |head_state: &mut HeadState, now| {
         head_state.handle_registered(others(60_000), Ticket::new("1"), LONG, at(now), ALL);
@@ -108,7 +108,7 @@ fn whoever_becomes_the_first_looks_within_a_second() {
 
 /// The queue node alone may have a key that nobody releases.
 #[test]
-fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
+fn only_the_first_in_line_makes_periodic_attempts() {
     for (ahead, expected) in [(0, 30), (1, 0)] {
         let mut head_state = waiting(others(60_000));
         let mut attempts = 0;
@@ -127,7 +127,7 @@ fn the_first_in_line_attempts_now_and_then_and_nobody_else() {
 /// The bug: clients that no node could notify tried again after random pauses, which began anew
 /// after each lock. Who had just had the lock had it again, and others waited for ever.
 #[test]
-fn without_notifications_the_first_in_line_looks_most_often() {
+fn without_notifications_the_first_in_line_polls_most_often() {
     let mut head_state = waiting(others(60_000));
     for (ahead, now, pause) in [
         (3, 0, UNSUBSCRIBED_POLL_STEP * 4),
@@ -144,7 +144,7 @@ fn without_notifications_the_first_in_line_looks_most_often() {
 /// The bug: the next head slept until its next check, beside a free lock. A notified client asks
 /// all nodes at once; when it is dropped half way, the next one does.
 #[test]
-fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
+fn next_waiter_repeats_a_cancelled_attempt() {
     for reply in [
         others(10_000),
         QueueReply::HeldWithoutExpiry,
@@ -170,7 +170,7 @@ fn an_attempt_that_is_given_up_half_way_is_made_by_the_next() {
 }
 
 #[test]
-fn a_call_that_comes_during_an_attempt_is_not_lost() {
+fn a_notification_during_an_attempt_is_not_lost() {
     let mut head_state = waiting(QueueReply::OurTurn);
     head_state.handle_attempt_started();
     head_state.handle_notified();
@@ -209,7 +209,7 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
 }
 
 #[test]
-fn an_outage_is_waited_out_with_growing_pauses() {
+fn head_backs_off_during_an_outage() {
     let mut head_state = HeadState::new(false);
     for pause in [5, 10, 20, 40, 80, 160, 200, 200] {
         assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
@@ -270,7 +270,7 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     /// In any order of events, a waiter never sleeps for longer than a second.
     #[test]
-    fn nobody_oversleeps(events in prop::collection::vec((event(), any::<u64>()), 0..40)) {
+    fn sleep_time_is_bounded(events in prop::collection::vec((event(), any::<u64>()), 0..40)) {
         let mut head_state = HeadState::new(false);
         for (now, (event, random)) in (0..).zip(events) {
             match event {

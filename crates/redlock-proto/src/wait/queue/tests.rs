@@ -37,7 +37,7 @@ fn first_come_first_served() {
 }
 
 #[test]
-fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
+fn a_cancelled_waiter_leaves_at_once_and_the_next_proceeds() {
     let mut line = line(4);
     assert_eq!(line.remove_waiter(3), AfterLeaving::SameHead);
     line.head_state.handle_contended();
@@ -54,7 +54,7 @@ fn whoever_gives_up_leaves_at_once_and_the_next_goes_on() {
 /// The bug: the queue was empty for a moment after each hand-over, and the process forgot how often
 /// it had handed the lock over. Two tasks kept it from all other processes.
 #[test]
-fn a_lock_is_handed_over_once_to_each_who_was_there() {
+fn each_waiter_of_a_turn_gets_one_hand_over() {
     let mut line = line(3);
     assert_eq!(
         line.plan_release_notification(),
@@ -86,7 +86,7 @@ fn a_lock_is_handed_over_once_to_each_who_was_there() {
 }
 
 #[test]
-fn a_lock_is_handed_over_to_a_head_that_is_next_among_all() {
+fn hand_over_goes_to_a_head_that_is_first_among_all_clients() {
     let mut line = line(1);
     assert_eq!(
         line.plan_release_notification(),
@@ -171,7 +171,7 @@ fn permits_that_are_released_at_once_go_to_as_many_waiters() {
 
 /// The bug: readers of one process went in one by one.
 #[test]
-fn readers_go_in_together_up_to_the_first_writer() {
+fn readers_acquire_together_up_to_the_first_writer() {
     let mut line = line_of(4, Sharing::Shared);
     line.join(5, 5, Sharing::Exclusive);
     line.join(6, 6, Sharing::Shared);
@@ -193,7 +193,7 @@ fn readers_go_in_together_up_to_the_first_writer() {
 
 /// The bug: a reader slept for up to a second, while other readers had the lock.
 #[test]
-fn a_reader_looks_at_once_when_the_writer_before_it_has_given_up() {
+fn a_reader_polls_at_once_when_the_preceding_writer_cancels() {
     let mut line = line(2);
     line.join(3, 3, Sharing::Shared);
     let ticket = Ticket::new("1");
@@ -214,7 +214,7 @@ fn a_reader_looks_at_once_when_the_writer_before_it_has_given_up() {
 }
 
 #[test]
-fn a_lock_that_nobody_here_waits_for_is_not_handed_over() {
+fn no_hand_over_happens_without_a_local_waiter() {
     let mut line = line(1);
     line.handle_first_in_line();
     assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);

@@ -28,7 +28,7 @@ fn the_order_of_the_configuration_does_not_matter() {
 }
 
 #[test]
-fn locks_are_spread_and_those_of_a_lost_node_too() {
+fn queues_are_spread_over_nodes_even_after_a_node_is_lost() {
     let (mut kept, mut taken_over) = ([0; 5], [0; 5]);
     for i in 0..1000 {
         let key = format!("job-{i}");
@@ -52,7 +52,7 @@ fn locks_are_spread_and_those_of_a_lost_node_too() {
 }
 
 #[test]
-fn while_all_is_well_a_release_calls_where_everybody_waits() {
+fn a_release_normally_notifies_only_on_the_queue_node() {
     let quorum = Quorum::new(5, QuorumSize::Majority).unwrap().current_list();
     let all = [0, 1, 2, 3, 4];
     for i in 0..20 {
@@ -67,7 +67,7 @@ fn while_all_is_well_a_release_calls_where_everybody_waits() {
 /// If the waiter's queue is on a node that the releaser reaches, the release notifies there,
 /// whatever other nodes the waiter cannot use or the releaser cannot reach.
 #[test]
-fn when_something_is_wrong_a_release_calls_wherever_somebody_may_wait() {
+fn during_faults_a_release_notifies_on_every_possible_queue_node() {
     let subsets = |mask: u32| {
         (0..5)
             .filter(|node| mask & (1 << node) != 0)

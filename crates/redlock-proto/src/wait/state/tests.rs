@@ -238,7 +238,7 @@ fn a_single_attempt_gives_up_where_others_would_sleep() {
 }
 
 #[test]
-fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
+fn a_failed_queue_node_is_skipped_without_failing_the_first_attempt() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     queues.mark_wanted_by_others(claim.first_resource());
@@ -258,7 +258,7 @@ fn a_queue_node_that_fails_is_left_and_costs_the_first_attempt_nothing() {
 }
 
 #[test]
-fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
+fn a_waiter_whose_attempt_is_cut_short_moves_to_the_back() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
@@ -283,7 +283,7 @@ fn who_allows_the_nodes_too_little_time_goes_to_the_end() {
 }
 
 #[test]
-fn an_attempt_that_the_end_of_the_wait_cuts_short_is_not_the_reason() {
+fn an_attempt_cut_short_by_max_wait_is_not_the_reported_cause() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     let mut wait = caller(&claim, WaitMode::Backoff, 'a');
@@ -368,7 +368,7 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
 }
 
 #[test]
-fn a_reader_waits_only_behind_somebody_who_waits() {
+fn a_reader_queues_only_behind_another_waiter() {
     let claim = Claim::reader("job");
     let mut queues = Queues::new();
     let [mut first, mut second, mut third] =
@@ -404,7 +404,7 @@ fn a_slot_beyond_our_permits_is_passed_on() {
 }
 
 #[test]
-fn a_waiter_for_two_wanted_names_has_its_turn_at_each_and_comes_back() {
+fn a_waiter_for_two_contended_names_passes_both_queues_and_returns() {
     let [a, b] = ["a", "b"].map(Resource::named);
     let claim = Claim::many(vec![a.clone(), b.clone()]);
     let mut queues = Queues::new();

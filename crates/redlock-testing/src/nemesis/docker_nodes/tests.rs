@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn tls_is_spoken_only_where_there_is_nothing_else() {
+fn tls_is_used_only_without_a_plain_port() {
     let table = [
         ("redis-server", (6379, false)),
         ("redis-server --port 7001", (7001, false)),
@@ -18,7 +18,7 @@ fn tls_is_spoken_only_where_there_is_nothing_else() {
 /// The bug: docker 29 says "invalid IP" of a container on the host's network, which was taken for
 /// one that does not run.
 #[test]
-fn a_container_on_the_host_s_network_has_the_host_s_address() {
+fn host_network_container_uses_the_host_address() {
     let host = |found| {
         parse_inspect_output(found)
             .map(|(image, network, address)| format!("{image} {network} {address}"))
@@ -41,7 +41,7 @@ fn a_container_on_the_host_s_network_has_the_host_s_address() {
 
 /// The bug: a password with a blank was cut, or taken for none.
 #[test]
-fn arguments_keep_their_blanks() {
+fn arguments_keep_their_spaces() {
     let table = [
         (
             "redis-server\n--requirepass\ntwo words",
@@ -71,7 +71,7 @@ fn arguments_keep_their_blanks() {
 }
 
 #[test]
-fn port_and_password_are_read_where_images_have_them() {
+fn port_and_password_are_read_from_image_conventions() {
     let words = "sh -c exec redis-server --port 7001 --requirepass p REDIS_PASSWORD=q A=";
     let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
     let value = |option, variable| option_or_env(&words, option, variable);

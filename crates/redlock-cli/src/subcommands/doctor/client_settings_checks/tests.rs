@@ -32,7 +32,7 @@ fn assert_told(measured: [Measurements; 3], expected: &[&str]) {
 }
 
 #[test]
-fn round_trips_are_held_against_node_timeout_and_ttl() {
+fn round_trips_are_checked_against_node_timeout_and_ttl() {
     let table: [(u64, &[&str]); 3] = [
         (62, &[]),
         (
@@ -70,7 +70,7 @@ fn round_trips_are_held_against_node_timeout_and_ttl() {
 }
 
 #[test]
-fn an_even_or_lonely_number_of_nodes_is_noted() {
+fn an_even_node_count_or_a_single_node_gets_a_note() {
     let judge = |nodes| {
         let nodes = vec![SurveyedNode::default(); nodes];
         node_count_finding(&nodes).map(|finding| finding.advice)

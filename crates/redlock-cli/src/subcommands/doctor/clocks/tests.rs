@@ -4,7 +4,7 @@ use super::*;
 use crate::node_report::Measurements;
 
 #[test]
-fn a_clock_that_a_step_would_set_right_at_a_lease_s_cost_is_a_problem() {
+fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
     let urls = ["redis://a", "redis://b", "redis://c"];
     let settings = Redlock::builder().nodes(urls).settings().unwrap();
     let skew = Some(Duration::from_secs(61));

@@ -4,7 +4,7 @@ use super::*;
 
 /// The bug: "no quorum: 3 of 5 nodes vote, 3 have to agree".
 #[test]
-fn during_a_change_of_lists_no_number_of_votes_is_called_enough() {
+fn report_claims_no_sufficient_vote_count_during_a_membership_change() {
     let quorum = QuorumStatus {
         nodes: 5,
         needed: 3,
@@ -22,7 +22,7 @@ fn during_a_change_of_lists_no_number_of_votes_is_called_enough() {
 }
 
 #[test]
-fn a_rate_that_is_not_known_is_told_as_not_measured() {
+fn unknown_clock_rate_is_shown_as_not_measured() {
     let node = |measured| SurveyedNode {
         measured,
         ..SurveyedNode::default()

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_wiped_node_is_no_other_list_while_it_does_not_vote() {
+fn a_quarantined_wiped_node_causes_no_node_list_conflict() {
     let voting = |ids: &'static str| ids.split(' ').collect::<HashSet<_>>();
     // A was wiped, and is in quarantine.
     assert!(quorums_intersect(2, &voting("b c"), "2 of a b c"));

@@ -55,7 +55,7 @@ async fn without_a_quorum_the_wait_ends_before_the_hold_time() {
 
 /// Another host started 5 s earlier, and took the lock before the outage.
 #[tokio::test(start_paused = true)]
-async fn the_lock_of_another_host_is_not_outwaited_after_an_outage() {
+async fn an_outage_does_not_make_a_job_wait_for_another_hosts_lock() {
     let (result, _) = wait(60, async |cluster| {
         cluster.take("job");
         sleep(Duration::from_secs(30)).await;

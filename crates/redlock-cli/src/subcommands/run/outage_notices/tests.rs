@@ -3,7 +3,7 @@ use super::*;
 /// The bug: "enough nodes answer again" as soon as they did, while all were in quarantine for
 /// another 26 s.
 #[test]
-fn an_outage_is_over_when_there_are_votes() {
+fn an_outage_ends_when_nodes_vote_again() {
     let mut outage = OutageDetector::default();
     let mut looks =
         |outlook, times| -> Vec<_> { (0..times).filter_map(|_| outage.update(outlook)).collect() };

@@ -45,7 +45,7 @@ fn time_limits_follow_the_slowest_node() {
 }
 
 #[test]
-fn a_lease_outlasts_connections_that_are_replaced_and_many_round_trips() {
+fn proposed_ttl_covers_reconnects_and_many_round_trips() {
     let table = [
         (10_000, 250, 1, Keep),
         (3375, 250, 1, Keep),
@@ -175,7 +175,7 @@ fn a_quorum_survives_a_failure_where_it_can() {
 
 /// What is proposed can be used, and is not proposed otherwise the next time.
 #[test]
-fn proposals_fit_together_and_are_kept() {
+fn proposals_are_consistent_and_stable() {
     for (vote, restarts) in [1, 90, 700, 5000]
         .into_iter()
         .zip([RestartEffect::AreFree, RestartEffect::CostVotes].repeat(2))

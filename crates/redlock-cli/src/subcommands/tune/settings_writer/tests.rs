@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::*;
 
 #[test]
-fn everything_else_in_the_file_stays() {
+fn writing_settings_preserves_the_rest_of_the_file() {
     let before = "# Ours.\nttl = \"1m\"  # why\n\n# max_ttl = \"20s\"\n\n[retry]\nfirst = '5ms' # kept\n\n[[nodes]]\n\
                       url = \"redis://a\"\n";
     let values = [
