@@ -1,7 +1,7 @@
 #!/bin/sh
-# The checks that take too long for each change. Runs them one after the other, goes on after a failure, and ends with a
-# table: part, verdict, time. What passed on the same sources is not run again, so that an interrupted run can be resumed.
-# A part that takes three times as long as it should is stopped, and has failed.
+# The checks that take too long for each change. Runs them one after the other, continues after a failure, and ends with
+# a table: part, verdict, time. A part that passed on the same sources is not run again, so that an interrupted run can
+# be resumed. A part that takes three times as long as it should is stopped, and has failed.
 #
 #   scripts/deep.sh                      all parts
 #   scripts/deep.sh NAME...              these, whether they have passed or not

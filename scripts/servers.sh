@@ -32,7 +32,7 @@ kvrocks-2 conda kvrocks 2.14.* -
 END
 }
 
-# Versions without a source package. The script prints them, so that nobody takes the list for complete.
+# Versions without a source package. The script prints them, so that the list is not mistaken for a complete one.
 NOT_SHIPPED="redis-7.2, redis-7.4, valkey-7.2: neither Debian nor PyPI has their source"
 
 main() {

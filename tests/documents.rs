@@ -34,8 +34,8 @@ fn every_event_and_span_is_documented_with_its_level_and_fields() {
     assert!(gone.is_empty(), "documented, but not in the code: {gone:?}");
 }
 
-/// Each link of a page leads to a file, and to a heading in it if it names one. A link that is called by a
-/// name in code, such as that of a test, leads to a source that has the name.
+/// Each link of a page leads to a file, and to a heading in it if it names one. A link whose text
+/// is an identifier, such as a test name, leads to a source that has the name.
 #[test]
 fn every_link_resolves() {
     let mut links = 0;
@@ -80,7 +80,7 @@ fn readmes_of_published_crates_link_to_no_file() {
     }
 }
 
-/// Whether there is a file, and the heading in it that is named behind `#`.
+/// Whether the file exists, and has the heading that follows `#`.
 fn leads_somewhere(target: &str) -> bool {
     let Some((path, heading)) = target.split_once('#') else {
         return Path::new(target).exists();
@@ -93,7 +93,7 @@ fn leads_somewhere(target: &str) -> bool {
     headings.any(|line| anchor_of(line) == heading)
 }
 
-/// What tools and settings files of released versions tell their users to read.
+/// The pages to which the tools and settings files of released versions refer.
 const NAMED_BY_RELEASED_TOOLS: [&str; 9] = [
     "docs/chaos.md",
     "docs/messages.md",
@@ -178,7 +178,7 @@ fn references_of(source: &str) -> Vec<String> {
         let is_of_a_path = |c: char| c.is_ascii_alphanumeric() || "/.-_".contains(c);
         let before = text[..end].trim_end_matches(is_of_a_path).len();
         let path = text[before..end].trim_start_matches(['.', '/']);
-        // What is before is the way to the project.
+        // The preceding text is the path to the project.
         let page = path.rfind("docs/").map_or(path, |at| &path[at..]);
         let behind = text[end + ".md".len()..].trim_start_matches('`');
         if page.is_empty() {
@@ -197,7 +197,7 @@ fn references_of(source: &str) -> Vec<String> {
     references
 }
 
-/// Beside the others, sources of `docs/` and `benches/` name their neighbours.
+/// Sources in `docs/` and `benches/` may also refer to files in their own directory.
 fn is_there(reference: &str) -> bool {
     let top = env!("CARGO_MANIFEST_DIR");
     let places = ["", "docs/", "benches/"];
@@ -276,7 +276,7 @@ fn word(text: &str) -> &str {
     text.split(is_other).next().unwrap()
 }
 
-/// What is between two marks; nothing if the first is not there.
+/// The text between two markers; empty if the first is missing.
 fn between<'a>(text: &'a str, begin: &str, end: &str) -> &'a str {
     let rest = text.split(begin).nth(1).unwrap_or_default();
     rest.split(end).next().unwrap()
@@ -355,7 +355,7 @@ fn events_of(text: &str) -> Events {
     events
 }
 
-/// The arguments of a macro, from behind its opening parenthesis.
+/// The arguments of a macro, starting after its opening parenthesis.
 fn arguments(text: &str) -> Vec<String> {
     let mut all = Vec::new();
     let mut current = String::new();
@@ -402,7 +402,7 @@ fn message(literal: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The files below a directory whose names end so, without those that a build or a tool has made.
+/// The files with this extension below a directory, except generated ones.
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {

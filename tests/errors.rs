@@ -1,5 +1,5 @@
-//! What reaches a service of an error that `?` has turned into one of its own: the whole chain, and a cause
-//! that can be found.
+//! Tests of errors that `?` converts to a service's own type: the whole chain is kept, and the
+//! cause can be found.
 
 #![cfg(feature = "testing")]
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
@@ -11,11 +11,11 @@ use redlock_quorum::testing::{InProcessCluster, contended, no_quorum};
 use redlock_quorum::{Guard, LockError, Loss, Redlock, RunError, SettingsError};
 
 const WAIT: Duration = Duration::from_secs(5);
-/// Long enough to be renewed in time although the machine stands still for a while. A renewal, after a third
-/// of it, finds a lock that is gone.
+/// Long enough to be renewed in time even if the machine pauses for a while. A renewal, after a
+/// third of it, finds a lock that is gone.
 const TTL: Duration = Duration::from_secs(6);
 
-/// The error of a database, behind that of a body.
+/// A database error, which is the source of a body's error.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("no such table")]
 struct NoTable;
@@ -55,7 +55,7 @@ async fn service() -> (InProcessCluster, Redlock) {
     (cluster, redlock)
 }
 
-/// Calls each operation whose error is the service's own, and looks at the error.
+/// Calls each operation whose error is the service's own, and checks the error.
 macro_rules! reach_a_service {
     ($($name:ident: $error:ty, $as_error:expr, $paid:expr;)*) => {$(
         #[tokio::test(start_paused = true)]
@@ -175,8 +175,8 @@ async fn run_error_converts_to_the_common_error() {
     assert!(matches!(lost, Err(LockError::Lost(_))), "{lost:?}");
 }
 
-/// The bug: a worker tried once by `max_wait(ZERO).run(..)`, met `Timeout` where it matched `Contended`, and
-/// threw messages away.
+/// The bug: a worker tried once by `max_wait(ZERO).run(..)`, got `Timeout` where it matched
+/// `Contended`, and threw messages away.
 #[tokio::test(start_paused = true)]
 async fn a_single_attempt_reports_contention() {
     let (_cluster, redlock) = service().await;

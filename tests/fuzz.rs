@@ -80,9 +80,10 @@ proptest! {
     // Each case takes some connections that time out.
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Mostly regular replies, so that odd ones are met after the handshake, too. Found a peer that sent more
-    /// replies than it was asked for, and so granted a lock by the reply to another command: a number or an
-    /// empty list counted as a grant of `SET`, too. One in some thousand cases finds it.
+    /// Mostly regular replies, so that odd ones occur after the handshake, too. Found a peer that
+    /// sent more replies than it was asked for, and so granted a lock by the reply to another
+    /// command: a number or an empty list counted as a grant of `SET`, too. One in some thousand
+    /// cases finds it.
     #[test]
     fn arbitrary_reply_bytes_are_handled(data in vec(prop_oneof![9 => Just(0_u8), 1 => any::<u8>()], 0..1000)) {
         check(replies::run, &data);

@@ -80,7 +80,7 @@ fn modules_import_only_allowed_layers() {
             continue;
         };
         if file.to_string_lossy().ends_with("tests.rs") {
-            // Tests beside the code use the testing kit.
+            // Unit tests use the testing kit.
             continue;
         }
         for named in named_parts(&fs::read_to_string(&file).unwrap()) {

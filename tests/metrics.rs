@@ -12,9 +12,9 @@ use redlock_quorum::testing::support::eventually;
 use redlock_quorum::testing::{Data, InProcessCluster, LocalCluster};
 use redlock_quorum::{LockError, Redlock};
 
-/// Long enough to be renewed in time although the machine stands still for a while.
+/// Long enough to be renewed in time even if the machine pauses for a while.
 const TTL: Duration = Duration::from_secs(6);
-/// Longer than the machine stands still, because no attempt may be repeated.
+/// Longer than a pause of the machine, because no attempt may be repeated.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long anything may take on a busy machine.
@@ -162,8 +162,8 @@ async fn recorded_metrics_match_stats() {
     );
 }
 
-/// The bug: beside an exporter for another version of `metrics` than ours, the page was empty, without an
-/// error. Whatever a program finds on the page of one exporter is on that of the other.
+/// The bug: with an exporter for another version of `metrics` than ours, the page was empty,
+/// without an error. Both exporters must show the same metrics.
 #[tokio::test]
 async fn exporters_of_both_versions_in_use_have_the_same_metrics() {
     let newer = PrometheusBuilder::new().build_recorder();

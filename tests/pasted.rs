@@ -118,14 +118,14 @@ fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
-/// What a page has between lines of three backticks, of one kind.
+/// A page's fenced code blocks of one language.
 fn blocks<'a>(page: &'a str, kind: &str) -> Vec<&'a str> {
     let blocks = page
         .split("\n```")
         .skip(1)
         .step_by(2)
         .filter_map(|block| block.split_once('\n'));
-    // With other words behind `rust`, as rustdoc knows them, a program is one as well.
+    // A block also matches if rustdoc attributes follow `rust`.
     blocks
         .filter(|(first, _)| first.split(',').next() == Some(kind))
         .map(|(_, block)| block)

@@ -13,8 +13,8 @@ use rustix::process::{Pid, Signal, kill_process};
 /// some 20 s. A story whose nodes never vote would not end by itself.
 const POLLS: u32 = 12_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// An example waits a quarter of a second for a node. If a check comes this late, the machine stood still,
-/// and the story may be another one. The example is then run again, at most [`AGAIN_MAX`] times.
+/// An example waits a quarter of a second for a node. If a check comes this late, the machine was
+/// paused, and the output may differ. The example is then run again, at most [`AGAIN_MAX`] times.
 const STOOD_STILL: Duration = Duration::from_millis(150);
 const AGAIN_MAX: u32 = 10;
 
@@ -31,7 +31,7 @@ fn example(name: &str) -> Command {
     Command::new(path)
 }
 
-/// Runs an example to its end, and again if the machine stood still meanwhile.
+/// Runs an example to its end, and again if the machine was paused meanwhile.
 fn output(command: &mut Command) -> Output {
     for _ in 0..AGAIN_MAX {
         let (output, longest_pause) = run(command);
@@ -42,10 +42,10 @@ fn output(command: &mut Command) -> Output {
     run(command).0
 }
 
-/// Runs an example to its end, and measures the longest time between two looks at it. An example that does not end in
-/// time is killed, and the test fails.
+/// Runs an example to its end, and measures the longest time between two polls of its status. An
+/// example that does not end in time is killed, and the test fails.
 fn run(command: &mut Command) -> (Output, Duration) {
-    // What it prints fits into the pipes.
+    // The output fits into the pipe buffers.
     let mut child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -29,8 +29,8 @@ async fn a_sleeper_is_never_early() {
     goes_off_at_the_moment_asked_for_last(&mut TokioTimer::new(Arc::new(SystemEnv))).await;
 }
 
-/// The bug: a machine that had just booted took the nodes for as young as itself, and had no lock
-/// for 22 s.
+/// The bug: a client on a freshly booted machine limited the nodes' age to its own uptime, and got
+/// no lock for 22 s.
 #[test]
 fn times_before_boot_are_representable() {
     let year = Duration::from_secs(365 * 24 * 60 * 60);

@@ -1,5 +1,5 @@
 //! Schedules of the waiters of one process, of releases, and of notifications. No timer helps a
-//! waiter that misses its wake-up: without one it sleeps for ever, and the test fails.
+//! waiter that misses its wake-up: without one it sleeps forever, and the test fails.
 
 use shuttle::sync::Mutex as Locked;
 use shuttle::{future, thread};
@@ -187,9 +187,9 @@ fn planted_lost_notification_is_detected() {
     finds_planted(Fault::LostNotification, ALL_WAIT, release_beside_waiters);
 }
 
-/// The bug: a waiter that was woken by the shutdown took the queue of one that came later for its
-/// own, and slept on. The later one ends here when the lock is released, and in the library when
-/// its attempt is refused.
+/// The bug: a waiter that was woken by the shutdown mistook the queue of a later waiter for its
+/// own, and kept sleeping. The later one ends here when the lock is released, and in the library
+/// when its attempt is refused.
 #[test]
 fn a_shutdown_ends_all_waits() {
     explore(|| {

@@ -25,7 +25,7 @@ pub(crate) enum Access {
     Guarded,
 }
 
-/// What the nodes are.
+/// The kind of servers that the nodes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Servers {
     Masters,
@@ -183,7 +183,7 @@ async fn every_permission_is_used() {
         let raise = ["ZADD", "redlock-quorum:fences", score, name];
         run(&cluster, 0, &raise);
     };
-    // As many as a client removes at a time.
+    // The number of scores that one collection step removes.
     (0..100).for_each(|i| fence("1", &format!("a name of long ago {i}")));
     let builder = gate.builder(&cluster).node_timeout(Duration::from_secs(3));
     let redlock = builder.clone().connect().await.unwrap();
@@ -256,8 +256,8 @@ async fn every_permission_is_used() {
     );
 }
 
-/// The bug: a client that had connected while it could not subscribe was never notified by that node, and
-/// waited for up to a second beside a free lock.
+/// The bug: a client that had connected while it could not subscribe was never notified by that
+/// node, and waited for up to a second although the lock was free.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscribe_permission_granted_later_is_used() {
     let cluster = servers(1);

@@ -44,7 +44,7 @@ fn threads_lock_without_a_runtime() {
     Runtime::new().unwrap().block_on(no_keys(&cluster));
 }
 
-/// It panicked.
+/// The bug: the call panicked.
 #[test]
 fn async_api_reports_a_missing_tokio_runtime() {
     let cluster = servers(1);

@@ -14,8 +14,8 @@ use crate::waiting::{
     KEY, by_notification, ends_empty, is_called, queue_nodes, queued, waits_for_call,
 };
 
-/// How long a waiter whose demands cannot be met keeps trying. A node timeout before the end of its wait is
-/// long enough for the others, even if the machine stands still for a while.
+/// How long a waiter whose demands cannot be met keeps trying. A node timeout before the end of its
+/// wait is long enough for the others, even if the machine pauses for a while.
 const DEMANDED_FOR: Duration = Duration::from_secs(6);
 
 /// How often each scene is played. The acceptance test of the lock is `REDLOCK_TEST_ROUNDS=400`, which takes
@@ -72,9 +72,9 @@ async fn a_dropped_head_passes_its_notification_to_another_process() {
     ends_empty(&cluster).await;
 }
 
-/// The only waiter of a process leaves as the next one comes. The bug: the command that takes the client out
-/// of the queue could be sent behind the registration of the next waiter, which then slept although the lock
-/// was free.
+/// The only waiter of a process leaves as the next one comes. The bug: the command that takes the
+/// client out of the queue could be sent after the registration of the next waiter, which then
+/// slept although the lock was free.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_arriving_as_the_last_one_leaves_is_registered() {
     let cluster = servers(3);
@@ -132,7 +132,7 @@ async fn a_head_with_unsatisfiable_options_does_not_block_others() {
             "{ttl} ms: the others waited for as long as the two that could not be satisfied"
         );
         for demanding in [first, second] {
-            // The reason is that of its last attempt, which may have met the other one's key.
+            // The reason is that of its last attempt, which may have found the other waiter's key.
             let error = demanding.await.unwrap().unwrap_err();
             assert!(matches!(error, LockError::Timeout { .. }), "{error}");
         }

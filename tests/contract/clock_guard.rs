@@ -36,7 +36,7 @@ fn causes(redlock: &Redlock) -> [Option<QuarantineCause>; 3] {
     [0, 1, 2].map(|node| quarantine(redlock, node))
 }
 
-/// As [`gets_the_lock`], when the keys of others that have just tried are removed.
+/// Like [`gets_the_lock`], but waits for the rollback of other clients' recent attempts.
 async fn soon_gets_the_lock(redlock: &Redlock) -> bool {
     for _ in 0..1000 {
         if gets_the_lock(redlock).await {
@@ -62,8 +62,8 @@ async fn clocks_stepped_in_turn_allow_no_second_holder() {
     let cluster = nodes(3);
     let second = client(&cluster).await;
     let reckless = without_guard(builder(&cluster)).await;
-    // The guard of the clocks would tell the holder, which sees two of three jump alike, that its own stood
-    // still.
+    // With the clock guard, a holder that sees two of three clocks jump equally would conclude that
+    // its own clock had stopped.
     let holder = without_guard(builder(&cluster)).await;
     let guard = holder.lock(KEY).await.unwrap();
     eventually(SLACK, "every clock is stepped under the key", || {
@@ -91,9 +91,9 @@ async fn clocks_stepped_in_turn_allow_no_second_holder() {
     );
 }
 
-/// The machines of all nodes on one host, or one source of time that was corrected everywhere. The bug: a
-/// second client took it for a standstill of its own clock, and had the lock at once, while the holder knew
-/// nothing.
+/// All nodes run on one host, or share a time source that was corrected. The bug: a second client
+/// mistook the jump for a pause of its own clock, and acquired the lock at once, unnoticed by the
+/// holder.
 #[tokio::test(flavor = "multi_thread")]
 async fn clocks_stepped_together_allow_no_second_holder() {
     for down in [None, Some(2)] {
@@ -117,9 +117,9 @@ async fn clocks_stepped_together_allow_no_second_holder() {
     }
 }
 
-/// The example that is usually held against Redlock: the first client has three of five nodes and is cut off.
-/// The clock of one of them is put ahead, and another client reaches that one and the other two. It plays
-/// with a client that was there all the time, and with one that has just come.
+/// The example that is usually held against Redlock: the first client has three of five nodes and
+/// is cut off. The clock of one of them jumps forward, and another client reaches that one and the
+/// other two. The test runs with a long-running client, and with a new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_jump_during_a_holders_partition_allows_no_second_holder() {
     let linked = Linked::new(nodes(5), 2).unwrap();
@@ -168,10 +168,10 @@ async fn a_clock_that_is_set_back_costs_no_vote() {
     }
 }
 
-/// One client reckons with clocks that run apart by 9 %, as the settings advise where chrony may slew at its
-/// fastest, and the other with 1 %. Two clocks are slewed by 8 %, so that keys of 10 s are gone after 9.3 s.
-/// The bug: the first client was granted the lock then, up to 0.1 s before the lease of the second one was
-/// over.
+/// One client allows a drift of 9 %, as the settings advise where chrony may slew at its fastest,
+/// and the other 1 %. Two clocks are slewed by 8 %, so that keys of 10 s are gone after 9.3 s. The
+/// bug: the first client was granted the lock then, up to 0.1 s before the lease of the second one
+/// was over.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_allows_more_drift_waits_for_the_leases_of_one_that_allows_less() {
     let cluster = &nodes(3);

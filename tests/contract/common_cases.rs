@@ -83,8 +83,8 @@ async fn a_dropped_attempt_leaves_no_key(world: World) {
             if polled.await {
                 break;
             }
-            // The delay ranges from zero to about a round trip, so that each drop meets the servers in
-            // another state.
+            // The delay ranges from zero to about a round trip, so that each drop finds the servers
+            // in another state.
             for _ in 0..random.below(200) {
                 tokio::task::yield_now().await;
             }
@@ -166,7 +166,7 @@ async fn an_attempt_does_not_block_the_next(world: World) {
 /// A node that has lost the key gets it again. Then another owner takes it on a quorum of nodes.
 async fn a_lease_is_restored_and_its_loss_is_reported(world: World) {
     let redlock = world.builder().keep_alive(true).connect().await.unwrap();
-    // Longer than a machine stands still between two renewals.
+    // Longer than a pause of the machine between two renewals.
     let ttl = Duration::from_secs(6);
     let guard = world.of(&redlock, "job").ttl(ttl).lock().await.unwrap();
     let key = world.key("job");
@@ -327,8 +327,8 @@ async fn a_cancelled_wait_ends_at_once(world: World) {
 /// redlock, rslock, pottery: a wait never ends. distributed-lock-redis: a wait ends at once.
 async fn max_wait_is_respected_and_the_error_has_the_cause(world: World) {
     let guard = world.theirs("job").lock().await.unwrap();
-    // Longer than a machine stands still, because an attempt that is cut short says nothing of the other
-    // owner.
+    // Longer than a pause of the machine, because an attempt that is cut short says nothing of the
+    // other owner.
     let max_wait = Duration::from_secs(2);
     let mutex = world.ours("job").max_wait(max_wait);
     let started = now();

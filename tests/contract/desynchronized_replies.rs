@@ -11,8 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::support::{all_up, client, client_of, give_back, servers};
 use crate::waiting::{is_called, waits};
 
-/// A way to each node on which, whenever a node sends the first text at once, the client gets the second in
-/// its place.
+/// Starts a proxy for each node that replaces `from` with `to` in replies, if `from` arrives in one
+/// piece.
 async fn altered(cluster: &LocalCluster, from: &str, to: &str) -> Vec<String> {
     let mut urls = Vec::new();
     for node in (0..3).map(|node| cluster.port(node)) {
@@ -54,9 +54,9 @@ async fn alter(
     }
 }
 
-/// A server tells the connection that releases `job` that `job` is free. The text of the message comes before
-/// the reply to the release, and the rest behind that, where it takes in the next reply. The bug: "removed"
-/// passed for "all granted".
+/// A server notifies the connection that releases `job` that `job` is free. The message text
+/// arrives before the reply to the release, and the rest after it, where it swallows the next
+/// reply. The bug: "removed" was read as "all granted".
 #[tokio::test]
 async fn a_torn_message_allows_no_second_holder() {
     let cluster = servers(3);
@@ -78,7 +78,7 @@ async fn a_torn_message_allows_no_second_holder() {
     all_up(&other).await;
 }
 
-/// What is not subscribed is not torn. Waiters ask once a second instead.
+/// Without a subscription, no message can be torn. Waiters poll once a second instead.
 #[tokio::test(flavor = "multi_thread")]
 async fn notifications_are_off_on_servers_that_tear_messages() {
     let cluster = servers(3);

@@ -31,7 +31,7 @@ async fn a_campaign_that_gives_up_says_how_long_it_has_waited() {
     drop(leader);
 }
 
-/// Longer than a machine stands still between two renewals.
+/// Longer than a pause of the machine between two renewals.
 const TTL: Duration = Duration::from_secs(6);
 
 fn election(client: &Redlock) -> Election {
@@ -83,7 +83,7 @@ async fn leader_reports_its_identity_and_start_time() {
     ends_empty(&cluster).await;
     assert_eq!(other.leader().await, LeaderState::Vacant);
 
-    // Whoever holds the mutex is no leader, and keeps leaders out.
+    // A plain holder of the mutex is not a leader, and blocks all candidates.
     let mutex = redlock.lock("job").await.unwrap();
     assert_eq!(other.leader().await, LeaderState::Vacant);
     contended(other.try_campaign().await.map(Into::into));
@@ -203,8 +203,8 @@ async fn a_leader_is_known_while_the_nodes_change() {
     assert!(matches!(state, LockState::Held(_)), "{state:?}");
 }
 
-/// Two of three nodes lose their data. The bug: until the leader had restored its keys, others were told that
-/// nobody led.
+/// Two of three nodes lose their data. The bug: until the leader had restored its keys, other
+/// clients saw no leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn state_loss_is_not_reported_as_no_leader() {
     let cluster = servers(3);

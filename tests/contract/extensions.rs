@@ -71,8 +71,8 @@ async fn a_failed_extension_does_not_shorten_the_lease() {
     no_keys(&cluster).await;
 }
 
-/// An answer that came after the decision of an extension was forgotten. When another node then lost its data,
-/// the lock was given up, although a quorum had it and would have extended it.
+/// The bug: a reply that arrived after an extension was decided was ignored. When another node then
+/// lost its data, the lock was given up, although a quorum had it and would have extended it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_answer_to_an_extension_counts() {
     let cluster = servers(3);
@@ -83,7 +83,7 @@ async fn a_late_answer_to_an_extension_counts() {
     cluster.pause(2).unwrap();
     guard.extend(ttl).await.unwrap();
     cluster.resume(2).unwrap();
-    // What the third node granted at first is over then, and its extension is not.
+    // By then the third node's original grant has expired, but its extension has not.
     tokio::time::sleep(ttl * 5 / 8).await;
     run(&cluster, 1, &["DEL", KEY]);
     cluster.pause(2).unwrap();

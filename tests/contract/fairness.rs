@@ -14,7 +14,7 @@ const PROCESSES: usize = 3;
 /// How many tasks want the lock all the time.
 const TASKS: usize = 6;
 const WAITS: u32 = 4;
-/// Far longer than the way to the nodes.
+/// Far longer than the latency to the nodes.
 const HOLD: Duration = Duration::from_millis(20);
 
 #[expect(
@@ -91,9 +91,9 @@ async fn processes(count: usize) -> Vec<Redlock> {
     join_all((0..count).map(|_| cluster.connect())).await
 }
 
-/// The bug: when the wait queue of a process was empty for a moment, the process forgot how often it had
-/// handed the lock over. Two workers handed it to each other for ever, and the other processes got two locks
-/// in 15 s.
+/// The bug: when the wait queue of a process was empty for a moment, the process forgot how often
+/// it had handed the lock over. Two workers handed it to each other forever, and the other
+/// processes got two locks in 15 s.
 #[tokio::test(start_paused = true)]
 async fn processes_with_equal_worker_counts_get_equal_shares() {
     for kind in Kind::ALL {
@@ -164,7 +164,8 @@ async fn overtaken_by(
     futures::join!(others, waits).1
 }
 
-/// No more others go first than stood before a waiter when it came, and as many again.
+/// A waiter is preceded by at most twice as many acquisitions as there were waiters when it
+/// arrived.
 #[tokio::test(start_paused = true)]
 async fn no_waiter_is_overtaken_repeatedly() {
     let mut faults = Vec::new();
@@ -198,8 +199,8 @@ async fn no_waiter_is_overtaken_repeatedly() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// One line for readers and writers, from several processes: neighbours read together, and nobody comes
-/// before a writer that was there.
+/// Readers and writers of several processes share one queue. Adjacent readers acquire together, and
+/// no waiter overtakes an earlier writer.
 #[tokio::test(start_paused = true)]
 async fn readers_and_writers_acquire_in_arrival_order() {
     let processes = processes(7).await;
@@ -225,8 +226,8 @@ async fn readers_and_writers_acquire_in_arrival_order() {
     assert_eq!(*events.borrow(), "+0-0+1+2-1-2+3-3+4+5-4-5+6-6");
 }
 
-/// The bug: what a process knew of those who wait was forgotten after a second. Whoever held the lock for longer
-/// and locked again at once kept it for ever.
+/// The bug: a process forgot after a second that other clients were waiting. A holder that held the
+/// lock for longer and locked again at once kept it forever.
 #[tokio::test(start_paused = true)]
 async fn queue_survives_a_long_hold() {
     let processes = processes(2).await;
@@ -280,7 +281,7 @@ async fn the_permits_of_one_process_are_all_in_use() {
     );
 }
 
-/// The bug: readers of one process went in one by one, beside a writer that came now and then.
+/// The bug: with an occasional writer, the readers of one process acquired the lock one at a time.
 #[tokio::test(start_paused = true)]
 async fn readers_of_one_process_acquire_together() {
     let redlock = &processes(1).await[0];
@@ -316,7 +317,7 @@ async fn a_lock_is_handed_over_within_a_process_in_one_round_trip() {
     assert!(took < ROUND_TRIP * 300, "{took:?} for 200 sections");
 }
 
-/// The bug: clients that tried again and again got ten times as many locks as those who waited in line.
+/// The bug: clients that retried in a loop got ten times as many locks as queued clients.
 #[tokio::test(start_paused = true)]
 async fn try_lock_does_not_overtake_waiters() {
     let processes = processes(5).await;
@@ -441,7 +442,7 @@ async fn crowd(cluster: &InProcessCluster, size: usize) -> Vec<Redlock> {
     join_all((0..size).map(|_| cluster.connect())).await
 }
 
-/// A host dies with the first hundred that wait, and the nodes take its connections for alive.
+/// A host with the first hundred waiters dies, and the nodes consider its connections alive.
 #[tokio::test(start_paused = true)]
 async fn a_free_lock_is_found_by_the_next_poll_when_the_first_hundred_have_died() {
     let cluster = InProcessCluster::new();
@@ -467,8 +468,8 @@ async fn a_free_lock_is_found_by_the_next_poll_when_the_first_hundred_have_died(
     assert!(took < Duration::from_secs(16), "{took:?}");
 }
 
-/// Who waits behind many looks rarely. The bug that this would be: the last of them slept on when the others had
-/// had their turn, beside a lock whose holder notifies nobody.
+/// A waiter far back in the queue polls rarely. It must poll more often once the others have had
+/// their turn, because the holder may send no notification.
 #[tokio::test(start_paused = true)]
 async fn last_of_many_waiters_polls_as_often_as_the_first_did() {
     let cluster = InProcessCluster::new();

@@ -120,7 +120,7 @@ async fn a_loss_that_only_the_release_finds_is_counted() {
     assert!(guard.finish().await.is_err());
     let guard = redlock.lock("b").ttl(Duration::from_millis(500));
     let guard = guard.keep_alive(false).await.unwrap();
-    // The keeper cannot tell it, because this is the only thread.
+    // The renewer cannot report the loss, because this is the only thread.
     std::thread::sleep(Duration::from_millis(600));
     drop(guard);
     let stats = redlock.stats();
@@ -142,7 +142,7 @@ async fn a_loss_on_a_majority_is_found_in_any_reply_order() {
     }
 }
 
-/// The bug: nobody seemed to wait for a permit, and there seemed to be none.
+/// The bug: the inspection showed neither waiters nor permits.
 #[tokio::test(start_paused = true)]
 async fn inspecting_a_slot_shows_its_semaphore() {
     let cluster = InProcessCluster::new();
@@ -187,8 +187,9 @@ async fn left(redlock: &Redlock, name: &str) -> Duration {
     }
 }
 
-/// Also when its client has gone. The bugs: a reader kept writers out for its whole TTL, and a day lasted for a
-/// day and a quarter of an hour, so that a daily job ran each second day.
+/// The lock stays even after its client has gone. The bugs: a reader kept writers out for its whole
+/// TTL, and a day lasted for a day and a quarter of an hour, so that a daily job ran each second
+/// day.
 async fn leave_keeps_the_lock_for_the_requested_time(nodes: Nodes) {
     let second = nodes.client().await;
     for time in [Duration::from_secs(20), Duration::from_secs(24 * 60 * 60)] {
@@ -226,7 +227,7 @@ async fn leave_ends_the_leadership(nodes: Nodes) {
     assert!(is_contended(&other.try_campaign().await));
 }
 
-/// The bug: nobody could tell a job that had failed from one that still ran.
+/// The bug: a failed job was indistinguishable from a running one.
 async fn leave_records_how_the_work_ended(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let holder = async |name| {
@@ -291,7 +292,7 @@ async fn locks_are_listed_by_prefix(nodes: Nodes) {
     for name in ["invoice:[1]", "invoice:2", "report"] {
         held.push(first.lock(name).await.unwrap());
     }
-    // Answered behind the locks, by every node.
+    // Every node replies to this after the lock commands.
     first.inspect("report").await.unwrap();
     for (beginning, expected) in [
         ("invoice:", &["invoice:2", "invoice:[1]"][..]),

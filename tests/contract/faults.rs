@@ -69,7 +69,7 @@ async fn error_names_three_hung_nodes_after_the_node_timeout() {
     no_keys(&cluster).await;
 }
 
-/// pottery, rslock: a wait loops for ever when all nodes are down.
+/// pottery, rslock: a wait loops forever when all nodes are down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_ends_although_all_nodes_are_dead() {
     let cluster = servers(3);
@@ -99,8 +99,8 @@ async fn a_wait_ends_although_all_nodes_are_dead() {
     waiter.await.unwrap();
 }
 
-/// Two of three nodes are dead when a service starts, and one of them comes back. The bug: the healthy one was called
-/// "not looked at lately", too.
+/// Two of three nodes are dead when a service starts, and one of them comes back. The bug: the
+/// healthy one was reported as "not looked at lately", too.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_were_dead_at_the_start_are_named_and_used_when_they_are_back() {
     let cluster = servers(3);

@@ -33,8 +33,8 @@ async fn a_holder_is_displayed_as_its_owner() {
     assert_eq!(format!("{holder}|{holder:>5}"), "Zoë|  Zoë");
 }
 
-/// A reader removed the members of an application's sorted set, whose scores it took for the times of
-/// readers.
+/// The bug: a reader removed the members of an application's sorted set, whose scores it mistook
+/// for the expiry times of readers.
 #[tokio::test(flavor = "multi_thread")]
 async fn application_data_is_reported_and_preserved() {
     let cluster = servers(3);
@@ -55,7 +55,7 @@ async fn application_data_is_reported_and_preserved() {
         ] {
             assert_eq!(named(refused), (String::new(), false), "{name}");
         }
-        // The bug: `None`, as if somebody held it.
+        // The bug: `None`, as if the lock were held.
         assert!(redlock.try_lock(name).max_wait(soon / 4).await.is_err());
         assert!(redlock.inspect(name).await.unwrap().is_other_data());
     }
@@ -65,8 +65,8 @@ async fn application_data_is_reported_and_preserved() {
     }
 }
 
-/// Readers were called data of an application, a leader was never this client, and a reader that a writer
-/// kept out was told to wait for itself.
+/// The bugs: readers were reported as application data, a client never recognized itself as the
+/// leader, and a reader blocked by a writer was reported as waiting for itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_recognizes_its_own_locks_of_every_kind() {
     let cluster = servers(3);
@@ -81,7 +81,7 @@ async fn a_client_recognizes_its_own_locks_of_every_kind() {
         assert_eq!(named(several.try_lock().await), ours, "{name}");
     }
     let omega = builder(&cluster).owner("omega").connect().await.unwrap();
-    // Whoever waits to be alone keeps new readers out.
+    // A waiter for exclusive access blocks new readers.
     let waiting = waits(omega.lock("index").max_wait(LONG));
     let intent = ["EXISTS", "redlock-quorum:intent:index"];
     let keeps_out = |node| cluster.command(node, &intent).unwrap().int() == Some(1);
@@ -90,7 +90,7 @@ async fn a_client_recognizes_its_own_locks_of_every_kind() {
     waiting.abort();
 }
 
-/// One node alone named the holder, where somebody who had died had left a key.
+/// The bug: the holder was taken from a single node, on which a dead client had left a key.
 #[tokio::test(flavor = "multi_thread")]
 async fn holder_is_the_owner_on_the_most_nodes() {
     let cluster = servers(3);
@@ -105,8 +105,8 @@ async fn holder_is_the_owner_on_the_most_nodes() {
     }
 }
 
-/// An observer that names some of the nodes, or wants more of them to agree, was told that nobody held a held
-/// lock.
+/// The bug: an observer with a subset of the nodes, or with a larger quorum, saw a held lock as
+/// free.
 #[tokio::test(flavor = "multi_thread")]
 async fn observers_use_the_quorum_of_the_locking_clients() {
     let cluster = servers(3);
@@ -162,7 +162,7 @@ async fn a_slow_node_is_awaited_only_if_its_reply_decides() {
     assert_eq!(holder.unwrap().unwrap().token(), Some(leadership.token()));
 }
 
-/// After a change of the nodes, whoever still had the former list was told that nobody led.
+/// The bug: after a membership change, a client with the former list saw no leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retired_list_does_not_report_no_leader() {
     let cluster = servers(6);
@@ -181,7 +181,7 @@ async fn a_retired_list_does_not_report_no_leader() {
     assert_eq!(leader, LeaderState::Unknown);
 }
 
-/// A watch slept for ever if nothing had been known when the client's runtime ended.
+/// The bug: a leader watch hung if the leader was still unknown when the client's runtime ended.
 #[test]
 fn a_leader_watch_ends_with_the_runtime_in_any_state() {
     let home = runtime();

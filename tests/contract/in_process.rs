@@ -41,8 +41,8 @@ async fn tests_can_inject_faults() {
     drop(mutex.lock().await.unwrap());
 }
 
-/// The bug: a node heard one client's words after the other, each after the delay, and ten locks at once had
-/// no quorum.
+/// The bug: a node applied the delay to each of a client's commands in sequence, so ten concurrent
+/// locks got no quorum.
 #[tokio::test(start_paused = true)]
 async fn delayed_replies_arrive_concurrently() {
     let cluster = InProcessCluster::new();
@@ -84,7 +84,8 @@ fn tests_can_construct_errors() {
     assert!(fencing_token(8) > fencing_token(7));
 }
 
-/// A client that was shut down went to the queue of a lock that others want, and slept there for seconds.
+/// The bug: a client that was shut down joined the queue of a contended lock, and slept there for
+/// seconds.
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "tokio's time, which is paused")]
 async fn nobody_waits_after_a_shutdown() {
@@ -111,7 +112,7 @@ async fn a_wait_that_ends_during_an_attempt_blames_no_node() {
     assert!(error.is_contended(), "{error}");
 }
 
-/// The bug: it was told that another owner had the lock. A job then runs on no host, and nobody hears of it.
+/// The bug: the outage was reported as contention. A job then silently runs on no host.
 #[tokio::test(start_paused = true)]
 async fn a_reader_learns_of_an_outage_however_short_its_wait_is() {
     let cluster = InProcessCluster::new();

@@ -14,7 +14,8 @@ use crate::support::{
 };
 
 pub(crate) const KEY: &str = "job";
-/// Long enough to be renewed in time although the machine stands still for a while, short enough to wait for.
+/// Long enough to be renewed in time even if the machine pauses for a while, short enough to wait
+/// for.
 pub(crate) const TTL: Duration = Duration::from_secs(6);
 
 /// A client that keeps its leases alive.
@@ -86,7 +87,7 @@ async fn a_lease_survives_on_restored_keys() {
         stays_held(&guard).await;
         dying.for_each(|node| cluster.restart(node, Data::Lost).unwrap());
         eventually(TTL * 2 + SLACK, "all five hold it", all_hold_it).await;
-        // A server in the place of another counts once nobody uses the former one.
+        // A replacement server counts once no client uses the former one.
         stays_held(&guard).await;
     }
     cluster.pause(2).unwrap();
@@ -142,8 +143,8 @@ async fn work_under_a_lock_returns_its_value_or_its_own_error() {
     assert_eq!(failed(&votes), [0, 1, 2], "{votes}");
 }
 
-/// The bug: two workers had booked on one account, and both calls ended well. Short work is over before the
-/// first renewal.
+/// The bug: two workers had booked on one account, and both calls succeeded. Short work is over
+/// before the first renewal.
 #[tokio::test(flavor = "multi_thread")]
 async fn short_work_reports_the_loss_of_a_removed_lock() {
     let cluster = servers(3);
@@ -184,7 +185,7 @@ async fn leave_fails_for_a_removed_lock() {
 #[tokio::test]
 async fn work_stops_after_a_pause_beyond_the_deadline() {
     let cluster = servers(3);
-    // The first step is made before the machine stands still for that long.
+    // The first step is made before the machine pauses for that long.
     let ttl = TTL / 2;
     let mutex = keeper(&cluster).await.mutex(KEY).unwrap().ttl(ttl);
     // Otherwise a thread of the library renews the lease.

@@ -115,8 +115,8 @@ async fn cycle(redlock: &Redlock, random: &mut Random) {
     let _ = tokio::time::timeout(limit, pin!(cycle)).await;
 }
 
-/// The number of the keeper's timers, which are file descriptors. Timers of tokio are part of futures, which
-/// end with their tasks.
+/// The number of the renewer's timers, which are file descriptors. Timers of tokio are part of
+/// futures, which end with their tasks.
 #[cfg(target_os = "linux")]
 fn timers() -> usize {
     let descriptors = std::fs::read_dir("/proc/self/fd").unwrap();

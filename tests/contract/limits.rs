@@ -11,8 +11,8 @@ use crate::support::{
 };
 
 const KEY: &str = "job";
-/// A short wait, but longer than a machine stands still: an attempt that is cut short says nothing of the
-/// other owner.
+/// A short wait, but longer than a pause of the machine: an attempt that is cut short says nothing
+/// of the other owner.
 const SHORT: Duration = Duration::from_secs(2);
 
 /// redis-lock: seconds instead of milliseconds, so that a lock of 10 s lived for hours.

@@ -32,8 +32,8 @@ async fn clients_of_one_address_with_two_masters_get_no_lock() {
         error.contains("give each master its own address"),
         "{error}"
     );
-    // As after a second master was removed. One connection and eight looks may lead to one master by chance. The bug: the
-    // client then had its lock there for as long as the connection lived.
+    // As after a second master was removed. One connection and eight probes may lead to one master
+    // by chance. The bug: the client then had its lock there for as long as the connection lived.
     let before = calls(&nodes, 0, "hello");
     balancer.lead_to(&[nodes.port(0)]);
     node_up(&redlock, 0).await;
@@ -85,7 +85,8 @@ async fn a_second_master_is_noticed_with_the_next_connection() {
     eventually(SLACK, "it is noticed", noticed).await;
 }
 
-/// The bug: the client whose turn it was could not look, and the next one had its turn two seconds later.
+/// The bug: the client whose turn it was could not probe, and the next one had its turn two seconds
+/// later.
 #[tokio::test]
 async fn simultaneous_clients_handle_a_server_at_its_connection_limit() {
     const CLIENTS: usize = 20;
@@ -108,7 +109,7 @@ async fn simultaneous_clients_handle_a_server_at_its_connection_limit() {
 #[tokio::test]
 async fn an_observed_but_not_yet_usable_node_delays_no_lock() {
     let nodes = servers(3);
-    // A look that does not end. It is the same with a node that hangs after its first answers.
+    // A probe that never completes. A node that hangs after its first replies has the same effect.
     let probed = format!("redlock-quorum:probed:{}", name(&nodes, 0));
     run(&nodes, 0, &["SET", &probed, ""]);
     let redlock = builder_of(nodes.urls()).max_wait(SLACK);

@@ -11,7 +11,7 @@ use crate::waiting::{by_notification, is_called};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Mutex,
-    /// The name of the case and two more names, one before and one behind it.
+    /// The name of the case and two more names, one before and one after it.
     Multi,
     /// The writer of a lock that also has readers.
     Writer,
@@ -53,7 +53,7 @@ pub(crate) enum Lock {
     Mutex(Mutex),
     Multi(Multi),
     Writer(RwLock),
-    /// One that shares its lock with other readers.
+    /// A reader, which shares its lock with other readers.
     Reader(RwLock),
     Slot(Semaphore),
     Leader(Election),

@@ -16,8 +16,8 @@ use crate::support::{
 use crate::waiting::{queued, waits};
 
 const KEY: &str = "job";
-/// The change takes this long, its drift and a few seconds. Renewals come in time although the machine stands
-/// still for a while.
+/// The change takes this long, its drift and a few seconds. Renewals come in time even if the
+/// machine pauses for a while.
 const TTL: Duration = Duration::from_secs(6);
 /// How long a change takes after its last client of the old list: `membership_in_use_period` of
 /// [`TTL`], and an observation.
@@ -27,7 +27,7 @@ const CLIENTS: usize = 8;
 /// turn of another service can take a whole [`TTL`]. The simulation checks that there is no delay.
 const LOCKOUT: Duration = Duration::from_secs(180);
 
-/// What a client names, out of five nodes.
+/// A client's node lists, chosen from five nodes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Lists {
     Old,
@@ -67,9 +67,9 @@ async fn clients_of_the_old_list_and_of_both_wait_in_one_queue() {
     }
 }
 
-/// A monitor asks each node alone, and asks about a change of the list that nobody has begun. Then the first
-/// service comes, with the next list. The service had no votes, because it took the monitor for clients of
-/// other nodes and of both lists.
+/// A monitor queries each node separately, and queries a membership change that has not begun. Then
+/// the first service starts, with the next list. The bug: the service had no votes, because it
+/// mistook the monitor for clients of other nodes and of both lists.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_monitoring_client_announces_no_list() {
     let cluster = servers(5);
@@ -205,7 +205,7 @@ impl Service {
                 let guard = match redlock.lock(KEY).max_wait(TTL).await {
                     Ok(guard) => guard,
                     Err(error @ LockError::Timeout { .. }) => {
-                        // The votes tell a lockout from a slow machine.
+                        // The votes distinguish a lockout from a slow machine.
                         eprintln!("service {} {lists:?}: {error}", self.number);
                         continue;
                     }

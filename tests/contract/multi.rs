@@ -13,7 +13,8 @@ use crate::waiting::{ends_empty, queued, waits};
 
 const NODES: usize = 3;
 
-/// One token, above those of each name before it, and below those of each name after it.
+/// The lock has one fencing token, above all earlier tokens and below all later tokens of each
+/// name.
 #[tokio::test(flavor = "multi_thread")]
 async fn fencing_token_is_valid_for_every_name() {
     const HIGH: u64 = 1_900_000_000_000_000;
@@ -62,7 +63,7 @@ async fn sixty_four_long_names_are_held_extended_and_released() {
 async fn a_lost_key_is_restored_without_shortening_the_lease() {
     let cluster = servers(NODES);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
-    // Longer than a machine stands still between two renewals.
+    // Longer than a pause of the machine between two renewals.
     let ttl = Duration::from_secs(6);
     let guard = redlock.lock_all(["a", "b"]).ttl(ttl).await.unwrap();
     guard.extend(LONG).await.unwrap();
@@ -128,8 +129,9 @@ async fn a_timeout_names_the_taken_resource() {
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
     let held = other.lock("b").await.unwrap();
-    // Another waiter of the same process waits in the same queue, and reports its own lock. Longer than a
-    // machine stands still, because an attempt that is cut short says nothing of the other owner.
+    // Another waiter of the same process waits in the same queue, and reports its own lock. Longer
+    // than a pause of the machine, because an attempt that is cut short says nothing of the other
+    // owner.
     let wait = Duration::from_secs(2);
     let both = redlock.lock_all(["a", "b"]).max_wait(wait);
     let one = redlock.lock("b").max_wait(wait);
@@ -144,9 +146,9 @@ async fn a_timeout_names_the_taken_resource() {
     ends_empty(&cluster).await;
 }
 
-/// A node loses its data, and somebody takes one of the names there. The bug: the node refused to set the
-/// keys again, which was taken to mean that it had none, so that the key of the other name stayed there after
-/// the release.
+/// A node loses its data, and another client takes one of the names there. The bug: the node
+/// refused to set the keys again, which was taken to mean that it had none, so that the key of the
+/// other name stayed there after the release.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_that_is_taken_on_one_node_leaves_no_other_key_there() {
     let cluster = servers(NODES);
@@ -172,7 +174,7 @@ async fn a_name_that_is_taken_on_one_node_leaves_no_other_key_there() {
     assert_eq!(value(&cluster, 0, "a").as_deref(), Some(FOREIGN));
 }
 
-/// The bug: nobody had the other name, and nobody could have it for an hour.
+/// The bug: the other name had no holder, but stayed taken for an hour.
 #[tokio::test(flavor = "multi_thread")]
 async fn leave_after_a_loss_frees_all_names() {
     let cluster = servers(NODES);

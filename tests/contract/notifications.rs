@@ -58,7 +58,8 @@ async fn waiting_survives_a_dead_hung_or_returning_queue_node() {
     ends_empty(&cluster).await;
 }
 
-/// Clients that wait go back to a node that has come back: releases notify there. They looked at nothing for a minute.
+/// Waiters return to a queue node that has recovered, because releases notify there. The bug: they
+/// noticed nothing for a minute.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_follows_its_node() {
     let cluster = servers(3);
@@ -118,11 +119,11 @@ async fn goes_by_timers(cluster: &LocalCluster, settings: RedlockBuilder, why: &
     ends_empty(cluster).await;
 }
 
-/// The bug: whoever had just had the lock tried again sooner than those who waited, and had it again and again.
+/// The bug: the last holder retried sooner than the waiters, and won the lock repeatedly.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_waiter_gets_a_turn_without_notifications() {
     const LOCKS: usize = 30;
-    // As Redis 7 makes a new user.
+    // Redis 7 gives a new user no channel permissions by default.
     let user = "default on nopass ~* resetchannels +@all";
     let builder = LocalCluster::builder().directive("user", user);
     let cluster = builder.start().unwrap();

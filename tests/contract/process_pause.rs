@@ -37,7 +37,7 @@ fn stop_and_let_go_on() {
     let cluster = servers(3);
     let taken = cluster.directory().join("taken");
     let mut process = own_process(TEST)
-        // Whoever stops and continues all tests must not continue this one.
+        // Job control that stops and continues all tests must not continue this process.
         .process_group(0)
         .env(NODES, cluster.urls().join(","))
         .env(TAKEN, &taken)
@@ -110,7 +110,7 @@ fn hold(nodes: &str, taken: &Path) {
 
 fn look(guard: &Guard, taken: &Path) {
     loop {
-        // The file is checked first: if it exists, the lease had ended before the next question.
+        // The file is checked first: if it exists, the lease had ended before the next check.
         let taken = taken.exists();
         let valid = guard.is_valid();
         assert!(!(taken && valid), "valid, and {:?} left", guard.remaining());

@@ -17,7 +17,7 @@ use crate::support::{
     node_down, node_up, now, run, servers, try_lock, uptime,
 };
 
-/// Counts the log lines for people that contain a text.
+/// Counts the user-facing log lines that contain a text.
 #[derive(Clone)]
 pub(crate) struct Lines {
     text: &'static str,
@@ -163,8 +163,8 @@ async fn stray_releases_are_batched() {
     assert!(all / seconds < 200, "{all} commands in {seconds} s");
 }
 
-/// The bug: a client that was refused half way through its first look had loaded its scripts already. All others took the
-/// server for one that had lost its locks, and waited for 22 s.
+/// The bug: a client that was refused half way through its first observation had loaded its scripts
+/// already. All others mistook the server for one that had lost its locks, and waited for 22 s.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_aborted_handshake_causes_no_quarantine() {
     let volatile = LocalCluster::builder().durability(Durability::Volatile);
@@ -198,8 +198,8 @@ async fn few_of_many_clients_repeat_shared_startup_work() {
     drop(clients);
 }
 
-/// A server that is busy with others, or hangs for a while. The bug: each client connected anew every second, and the server
-/// had to answer all of these connections.
+/// A server that is busy with others, or hangs for a while. The bug: each client reconnected every
+/// second, and the server had to answer all of these connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_server_gets_only_one_connection() {
     let cluster = servers(1);
@@ -219,6 +219,6 @@ async fn a_slow_server_gets_only_one_connection() {
     };
     let (guard, ()) = tokio::join!(redlock.lock("job"), resumed);
     drop(guard.unwrap());
-    // One more client looks where the address leads, over eight connections.
+    // One more client runs the load-balancer probe, over eight connections.
     assert_eq!(calls(&cluster, 0, "hello") - before, 1 + 8);
 }

@@ -12,7 +12,7 @@ use crate::support::{
     plant, run, runtime, servers, tasks,
 };
 
-/// The bug: the keeper ended with a lease that was released, but slept on for ever after one that was lost.
+/// The bug: the renewer exited after a released lease, but slept forever after a lost one.
 #[tokio::test(flavor = "multi_thread")]
 async fn renewer_exits_when_its_last_lease_ends_for_any_reason() {
     let cluster = servers(3);
@@ -37,8 +37,8 @@ async fn renewer_exits_when_its_last_lease_ends_for_any_reason() {
     }
 }
 
-/// The bug: the keeper ran where the first lock was acquired, and ended with that runtime. The leases of
-/// other runtimes were no longer renewed, and nobody learned of their end.
+/// The bug: the renewer ran where the first lock was acquired, and ended with that runtime. The
+/// leases of other runtimes were no longer renewed, and nobody learned of their end.
 #[test]
 fn renewer_outlives_the_runtime_of_the_first_lock() {
     let cluster = servers(3);
@@ -99,7 +99,7 @@ async fn a_slowly_acquired_lease_is_renewed_in_time() {
 fn shutdown_waits_for_as_long_as_nodes_answer() {
     let cluster = servers(1);
     let runtime = on_one_thread();
-    // Longer than the node is silent below, even if the machine stands still for a while.
+    // Longer than the node is silent below, even if the machine pauses for a while.
     let limit = Duration::from_secs(8);
     let redlock = runtime
         .block_on(builder(&cluster).connect_timeout(limit).connect())

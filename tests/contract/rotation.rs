@@ -13,7 +13,7 @@ use crate::rate_limits::kill_connections;
 use crate::support::{SLACK, all_up, eventually, everywhere, give_back, leases_of, now};
 
 const KEY: &str = "job";
-/// Longer than all nodes together are out of reach here, also if the machine stands still for a while.
+/// Longer than all nodes together are out of reach here, even if the machine pauses for a while.
 const TTL: Duration = Duration::from_secs(12);
 /// How long a node, and a source of credentials, may take to answer.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -49,7 +49,8 @@ fn ends<T>(runtime: &Runtime, what: &str, future: impl Future<Output = T>) -> T 
 
 const ADVICE: &str = "connect once in each runtime";
 
-/// The bug: the keeper lived in the client's runtime, and `lost`, the token and `run` were silent for ever.
+/// The bug: the renewer lived in the client's runtime, and `lost`, the token and `run` were silent
+/// forever.
 #[test]
 fn runtime_shutdown_ends_leases_and_notifies_holders() {
     let cluster = servers(3);
@@ -83,8 +84,8 @@ fn runtime_shutdown_ends_leases_and_notifies_holders() {
     assert_eq!(redlock.stats().leases_held, 0);
 }
 
-/// A runtime on one thread runs only while something blocks on it. The bug: the keeper's timer stopped with
-/// it.
+/// A runtime on one thread runs only while something blocks on it. The bug: the renewer's timer
+/// stopped with it.
 #[test]
 fn expiry_is_reported_while_the_client_runtime_is_blocked() {
     let cluster = servers(3);
@@ -108,18 +109,20 @@ fn expiry_is_reported_while_the_client_runtime_is_blocked() {
     assert!(matches!(ends(&guest, "lost", lost), Loss::Expired { .. }));
 }
 
-/// As a function without a server of its own, between two calls. The bug: from then on each single attempt failed.
+/// The runtime is idle, like that of a serverless function between two calls. The bug: from then on
+/// each single attempt failed.
 #[test]
 fn a_single_attempt_succeeds_after_the_runtime_was_blocked() {
     let cluster = servers(3);
     let home = on_one_thread();
     let redlock = home.block_on(client(&cluster));
-    // Longer than the last look at a node counts.
+    // Longer than an observation of a node stays valid.
     std::thread::sleep(Duration::from_secs(7));
     home.block_on(async { give_back(try_lock(&redlock, KEY).await.unwrap()).await });
 }
 
-/// The bug: the client waited for a look at its nodes, at which nobody looks any more.
+/// The bug: the client waited for an observation of its nodes, although no task was left to make
+/// one.
 #[test]
 fn a_client_can_be_queried_long_after_runtime_shutdown() {
     let cluster = servers(3);
@@ -229,7 +232,7 @@ async fn hold_each_kind(redlock: &Redlock) -> Vec<Guard> {
 enum Place {
     /// In the future that the runtime blocks on, as those of `main` are.
     Main,
-    /// In a task, which the runtime drops behind the tasks of the client.
+    /// In a task, which the runtime drops after the tasks of the client.
     Task,
     /// In a task that was spawned before the tasks of the client.
     OlderTask,
@@ -269,7 +272,7 @@ fn end_with_locks(
             ends(&guest, "a lock", async {
                 drop(hold_each_kind(&other).await);
             });
-            // A client that lives on keeps no connection: the nodes would go on notifying it.
+            // A client that lives on keeps no connection: the nodes would keep notifying it.
             let clients = |node| {
                 let list = cluster.command(node, &["CLIENT", "LIST"]).unwrap();
                 // The flag of a subscriber.
@@ -327,7 +330,7 @@ fn locks_are_free_when_their_runtime_has_ended_whatever_scripts_are_cached() {
                 redlock.lock_all(["one", "other"]).await.unwrap(),
                 redlock.lock_shared("read").await.unwrap(),
             ];
-            // Awaits every node, so that no earlier reply meets the closed connection.
+            // Awaits every node, so that no earlier reply arrives at the closed connection.
             redlock.inspect(KEY).await.unwrap();
             if is_flushed {
                 everywhere(&cluster, &["SCRIPT", "FLUSH"]);
@@ -338,9 +341,9 @@ fn locks_are_free_when_their_runtime_has_ended_whatever_scripts_are_cached() {
     }
 }
 
-/// On one thread only. The workers of other runtimes write each release by itself, and a server reads one TLS
-/// record at a time: a slow server that fails to answer the first releases, because the client has gone,
-/// drops the others unread.
+/// On one thread only. The workers of other runtimes write each release separately, and a server
+/// reads one TLS record at a time: a slow server that fails to answer the first releases, because
+/// the client has gone, drops the others unread.
 #[cfg(feature = "tls")]
 #[test]
 fn locks_over_tls_are_free_when_their_runtime_has_ended() {
@@ -359,8 +362,8 @@ fn locks_over_tls_are_free_when_their_runtime_has_ended() {
     });
 }
 
-/// As many releases as a batch job may leave to the end of `main`. The bug: the server answered the first
-/// ones, its answers met a closed connection, and the server dropped the rest unread.
+/// As many releases as a batch job may leave to the end of `main`. The bug: the server answered the
+/// first ones, its replies hit a closed connection, and the server dropped the rest unread.
 #[test]
 fn thousands_of_locks_are_free_when_their_runtime_has_ended() {
     let cluster = servers(3);
@@ -384,7 +387,7 @@ fn thousands_of_locks_are_free_when_their_runtime_has_ended() {
     runtime().block_on(eventually(SLACK, "a quorum has released all", gone));
 }
 
-/// Nodes that hang cannot be told, and nobody waits for them. They read the release when they go on.
+/// The shutdown does not wait for hung nodes. They read the release when they resume.
 #[test]
 fn hung_nodes_do_not_hold_up_the_end_of_a_runtime() {
     let cluster = servers(3);

@@ -29,9 +29,9 @@ fn writes(redlock: &Redlock) -> JoinHandle<WriteGuard> {
 
 const INTENT: &str = "redlock-quorum:intent:job";
 
-/// The bug: the key said that some writer waits, not which, so the first writer that went let readers in
-/// while the next one waited. Where only some nodes had been told, a reader was notified instead of the
-/// writer, and denied.
+/// The bug: the intent key did not identify the waiting writer, so the first writer to leave
+/// admitted readers while the next one waited. If only some nodes had the intent, a reader was
+/// notified instead of the writer, and denied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leaving_writer_admits_no_reader_while_another_writer_waits() {
     let cluster = servers(NODES);
@@ -55,7 +55,8 @@ async fn a_leaving_writer_admits_no_reader_while_another_writer_waits() {
     ends_empty(&cluster).await;
 }
 
-/// The bug: the next writer of the process slept on, and new readers came in meanwhile.
+/// The bug: the next writer of the process kept sleeping, and new readers acquired the lock
+/// meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn next_writer_blocks_readers_after_the_first_cancels() {
     let cluster = servers(NODES);
@@ -184,8 +185,8 @@ async fn readers_need_no_more_permissions() {
     world.ends_without_keys().await;
 }
 
-/// Readers that come and go without a moment in which nobody reads. The bug: whoever wanted the lock alone
-/// without being a writer by name waited for ever. Where nodes may not notify clients, there is no line.
+/// Readers overlap, so the lock is never free. The bug: an exclusive waiter that was not explicitly
+/// a writer waited forever. Without notifications, there is no queue.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_exclusive_waiter_blocks_new_readers() {
     for channels in ["&*", "resetchannels"] {
@@ -223,14 +224,14 @@ async fn every_exclusive_waiter_blocks_new_readers() {
     }
 }
 
-/// The bug: the node took the reader for a new one, and kept it out. With the next node that lost its data,
-/// the reader lost its lock, although never more than one node was down.
+/// The bug: the node mistook the reader for a new one, and kept it out. With the next node that
+/// lost its data, the reader lost its lock, although never more than one node was down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_readers_key_is_restored_while_a_writer_waits() {
     let cluster = servers(NODES);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
     let other = client(&cluster).await;
-    // Longer than a machine stands still, or the lease is lost.
+    // Longer than a pause of the machine, or the lease is lost.
     let ttl = Duration::from_secs(8);
     let reader = redlock.lock_shared("job").ttl(ttl).await.unwrap();
     let waiting = writes(&other);

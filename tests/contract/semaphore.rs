@@ -21,8 +21,9 @@ fn semaphore(client: &Redlock, permits: usize) -> Semaphore {
     client.semaphore("job", permits).unwrap().max_wait(LONG)
 }
 
-/// A service is deployed with one permit more, or less, one instance after the other. The bug: whoever had
-/// another number than the holders got an error each time, and never a permit.
+/// A service is deployed with one permit more, or less, one instance after the other. The bug: an
+/// instance with a different permit count than the holders got an error each time, and never a
+/// permit.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_number_of_permits_may_change_while_clients_are_at_work() {
     const EACH: usize = 40;
@@ -62,8 +63,8 @@ async fn the_number_of_permits_may_change_while_clients_are_at_work() {
     ends_empty(&cluster).await;
 }
 
-/// The first in the queue has no use for the fourth slot, and the next one does. The bug: the fourth slot
-/// stayed free until somebody looked.
+/// The first in the queue has no use for the fourth slot, and the next one does. The bug: the
+/// fourth slot stayed free until the next poll.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_beyond_the_first_waiters_permits_goes_to_the_next() {
     let cluster = servers(NODES);
@@ -89,9 +90,9 @@ async fn a_slot_beyond_the_first_waiters_permits_goes_to_the_next() {
     }
 }
 
-/// The bug: one way to the nodes took 40 ms for the first process. It released a permit, and a task of it
-/// began to wait and won that permit. Meanwhile another one was released and handed to this task, and the
-/// second process slept beside it.
+/// The bug: the one-way latency was 40 ms for the first process. It released a permit, and a task
+/// of it began to wait and won that permit. Meanwhile another one was released and handed to this
+/// task, and the second process slept although that permit was free.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_permit_handed_to_a_waiter_that_already_has_one_is_passed_on() {
     let linked = Linked::new(servers(NODES), 2).unwrap();

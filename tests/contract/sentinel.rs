@@ -134,7 +134,7 @@ async fn out_of_quarantine(redlock: &Redlock) {
 
 /// Acquires the lock, and checks that the key was set on that server.
 async fn locks_on(redlock: &Redlock, cluster: &LocalCluster, server: usize) {
-    // Waits, because a client that stood still for a while asks the sentinels first.
+    // Waits, because a client that was paused for a while asks the sentinels first.
     let guard = redlock.lock(KEY).await.unwrap();
     assert_eq!(value(cluster, server, KEY).as_deref(), Some(guard.token()));
     give_back(guard).await;
@@ -186,10 +186,11 @@ async fn a_replaced_master_is_abandoned_although_it_responds() {
     assert_eq!(value(&service.servers, 0, KEY), None);
 }
 
-/// A sentinel promotes a replica, and the other replica cannot follow the new master yet, as when a full
-/// resync takes long. Until it follows, `SENTINEL MASTER` of that sentinel names the old master under the new
-/// configuration epoch. The bug: this answer had the highest epoch, so that clients went on locking on the
-/// old master, beside clients that had asked only the other sentinels.
+/// A sentinel promotes a replica, and the other replica cannot follow the new master yet, as when a
+/// full resync takes long. Until it follows, `SENTINEL MASTER` of that sentinel names the old
+/// master under the new configuration epoch. The bug: this answer had the highest epoch, so that
+/// clients kept locking on the old master, concurrently with clients that had asked only the other
+/// sentinels.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_new_master_is_used_while_other_replicas_still_have_to_follow_it() {
     let service = Service::with(two().nodes(3), |sentinels| {

@@ -58,7 +58,7 @@ async fn each_kind_of_lock_is_handed_over() {
 }
 
 /// The `SET NX` of Kvrocks overwrites a key of another type. The bug: a waiting writer used that
-/// command, ran beside the readers, and destroyed an application's hash.
+/// command, ran concurrently with the readers, and destroyed an application's hash.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_writer_overwrites_neither_readers_nor_a_foreign_hash() {
     let cluster = servers(3);
@@ -154,7 +154,7 @@ async fn a_server_at_its_client_limit_is_reported() {
     let cluster = servers(1);
     run(&cluster, 0, &["CONFIG", "SET", "maxclients", "1"]);
     let occupant = occupant(cluster.port(0)).await;
-    // Several rounds, because the server's last words before it closes must never get lost.
+    // Several rounds, because the server's last message before it closes must never get lost.
     for _ in 0..20 {
         let redlock = client(&cluster).await;
         let error = no_quorum(try_lock(&redlock, KEY).await);

@@ -1,4 +1,4 @@
-//! What a service needs around its locks: helper tasks, work that runs once in a period, and its health.
+//! Tests of the features for services: helper tasks, periodic work, and health checks.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -38,7 +38,8 @@ async fn a_lease_handle_observes_the_lock_without_holding_it() {
     eventually(SLACK, "the client has ended", || tasks() == 0).await;
 }
 
-/// The bug: after a holder had cancelled its token, to end its own tasks, nothing told it of the deadline.
+/// The bug: after a holder had cancelled its token, to end its own tasks, it was not notified of
+/// the deadline.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_may_cancel_its_token() {
     let cluster = servers(1);
@@ -122,7 +123,8 @@ async fn a_service_is_ready_with_its_quorum() {
     assert!(!redlock.has_quorum(), "it takes no locks");
 }
 
-/// The bug: a service was ready although a quorum had just stopped, because nobody asked it.
+/// The bug: a service was ready although a quorum had just stopped, because the check sent no
+/// request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_is_not_ready_if_a_quorum_does_not_answer() {
     let cluster = servers(3);
@@ -135,7 +137,8 @@ async fn a_service_is_not_ready_if_a_quorum_does_not_answer() {
     assert_eq!(failed(error.votes()), [0, 1]);
 }
 
-/// Without the wait for the connections, the first attempt would meet nodes that are "not connected yet".
+/// Without the wait for the connections, the first attempt would find nodes that are "not connected
+/// yet".
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_in_a_static_connects_at_its_first_use() {
     static CLUSTER: LazyLock<LocalCluster> = LazyLock::new(|| servers(3));
@@ -169,8 +172,8 @@ async fn status_types_are_serializable() {
     );
 }
 
-/// The bug: the first lock future kept the first look at the nodes for itself, and when nobody polled it any more,
-/// every other lock of the client waited for ever.
+/// The bug: the first lock future owned the first observation of the nodes. When that future was no
+/// longer polled, every other lock of the client waited forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unpolled_lock_future_blocks_no_other_waiter() {
     let cluster = servers(3);

@@ -19,11 +19,12 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// Longer than any test runs, so that a key that is gone was removed and did not expire.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// How much longer than the protocol promises anything may take on a machine that is busy or stands still for
-/// a while.
+/// How much longer than the protocol promises anything may take on a machine that is busy or pauses
+/// for a while.
 pub(crate) const SLACK: Duration = Duration::from_secs(15);
 
-/// Longer than a machine stands still, because a node that answers in time must never count as silent.
+/// Longer than a pause of the machine, because a node that answers in time must never count as
+/// silent.
 pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The value of another owner's key.
@@ -78,8 +79,8 @@ pub(crate) fn builder(cluster: &LocalCluster) -> RedlockBuilder {
 pub(crate) fn builder_of(
     nodes: impl IntoIterator<Item = impl Into<NodeOptions>>,
 ) -> RedlockBuilder {
-    // Without automatic renewals, because these tests are about single commands. `holding.rs` and `keeper.rs`
-    // test renewals.
+    // Without automatic renewals, because these tests are about single commands. `keep_alive.rs`
+    // and `renewer.rs` test renewals.
     default_builder()
         .nodes(nodes)
         .ttl(LONG)
@@ -130,8 +131,9 @@ pub(crate) fn quarantine(redlock: &Redlock, node: usize) -> Option<QuarantineCau
     }
 }
 
-/// How long servers may take on a busy machine to miss a master, to agree, and to promote a replica. Sentinels
-/// before Redis 7 do nothing for thirty seconds after the machine stood still for two.
+/// How long servers may take on a busy machine to miss a master, to agree, and to promote a
+/// replica. Sentinels before Redis 7 do nothing for thirty seconds after the machine was paused for
+/// two.
 pub(crate) const FAILOVER: Duration = Duration::from_secs(90);
 
 /// Waits until the first node, whose master has changed, is in quarantine.
@@ -266,8 +268,8 @@ pub(crate) fn no_quorum(result: Result<Guard, LockError>) -> LockError {
 ///
 /// # Panics
 ///
-/// If the lease is not lost within [`LONG`]. A test of a loss that does not happen has to fail instead of
-/// waiting for ever.
+/// If the lease is not lost within [`LONG`]. A test of a loss that does not happen has to fail
+/// instead of waiting forever.
 pub(crate) async fn lost(guard: &Guard) -> Loss {
     tokio::time::timeout(LONG, guard.lost())
         .await
@@ -299,7 +301,7 @@ pub(crate) fn pttl(cluster: &LocalCluster, node: usize, key: &str) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// A number that a node tells of itself.
+/// A number that a node reports about itself.
 #[track_caller]
 pub(crate) fn info(cluster: &LocalCluster, node: usize, name: &str) -> u64 {
     let reply = cluster.command(node, &["INFO"]).unwrap();
@@ -322,7 +324,7 @@ pub(crate) fn with_tls(builder: RedlockBuilder, files: TlsFiles) -> RedlockBuild
         .tls_key_file(files.key)
 }
 
-/// Makes the user `locks`, who may do all but what these rules say, or changes its rules.
+/// Creates or updates the user `locks`, which has all permissions except as these rules specify.
 #[track_caller]
 pub(crate) fn set_user(cluster: &LocalCluster, rules: &[&str]) {
     let user = [

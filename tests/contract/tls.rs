@@ -24,7 +24,7 @@ fn trusting(cluster: &LocalCluster, authority: &Authority) -> RedlockBuilder {
     with_tls(builder(cluster), authority.issue("client", Validity::Now))
 }
 
-/// Monitoring hears of a certificate before nobody can connect any more.
+/// Monitoring learns of an expiring certificate before connections fail.
 #[tokio::test(flavor = "multi_thread")]
 async fn validity_periods_of_all_certificates_are_known() {
     let authority = Authority::new("ours");
@@ -183,7 +183,7 @@ async fn each_failure_has_a_reason_of_its_own() {
         ),
     ];
     for (what, builder, expected) in table {
-        // Several rounds, because the server's last words before it closes must never get lost.
+        // Several rounds, because the server's last message before it closes must never get lost.
         for _ in 0..5 {
             let redlock = builder.clone().connect().await.unwrap();
             let error = no_quorum(try_lock(&redlock, KEY).await);

@@ -12,8 +12,8 @@ use crate::support::{
 
 const KEY: &str = "import";
 
-/// A workflow releases its lock. Then all nodes crash, and load snapshots from before the release. The bug: a late
-/// step of the workflow extended the lock, beside the next holder.
+/// A workflow releases its lock. Then all nodes crash, and load snapshots from before the release.
+/// The bug: a late step of the workflow extended the lock while the next holder had it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_token_restored_from_snapshots_cannot_extend() {
     let volatile = LocalCluster::builder().durability(Durability::Volatile);
@@ -185,9 +185,9 @@ async fn silent_nodes_make_the_holder_unknown() {
     .await;
 }
 
-/// Many programs have the same value each time. One client gives up after its command has been sent, another
-/// one takes the lock, and then the first one's roll-back comes. The bug of a value that is all there is in
-/// the key: the other loses its lock.
+/// Many programs have the same value each time. One client gives up after its command has been
+/// sent, another one takes the lock, and then the first one's roll-back comes. If the key held only
+/// that value, the second client would lose its lock.
 #[tokio::test]
 async fn a_late_roll_back_removes_no_lock_of_the_same_value() {
     let cluster = servers(3);

@@ -9,8 +9,8 @@ use crate::access::{Access, Gate, Servers, assert_nothing_was_refused};
 use crate::lock_kinds::{Kind, Lock};
 use crate::support::{FOREIGN, LONG, SLACK, eventually, is_kvrocks, plant, queues, value};
 
-/// A cluster with its faults. The faulty nodes come first in the list, so that a client that asks one node
-/// after the other meets them first.
+/// A cluster with its faults. The faulty nodes come first in the list, so that a client that asks
+/// one node after the other reaches them first.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Topology {
     nodes: usize,
@@ -101,8 +101,8 @@ impl Topology {
         }
     }
 
-    /// Three nodes that allow what the smallest rule allows, so that each kind of lock is seen to need no
-    /// more.
+    /// Three nodes with the minimal ACL rule, which shows that no kind of lock needs more
+    /// permissions.
     fn guarded(kind: Kind) -> Self {
         let access = if is_kvrocks() {
             println!("SKIPPED the ACL rule and TLS: Kvrocks has no users");
@@ -284,8 +284,8 @@ impl World {
 /// again. Its queues do not, and expire within ten seconds.
 const END: Duration = Duration::from_secs(25);
 
-/// Makes each case, an `async fn(World)`, a test on three nodes, and one on each topology that is named
-/// behind it: those where something else decides its result.
+/// Makes each case, an `async fn(World)`, a test on three nodes, and one on each topology that is
+/// listed after it, because a different factor decides the result there.
 macro_rules! cases {
     ($($case:ident: $($topology:ident)*;)+) => {
         $(mod $case {

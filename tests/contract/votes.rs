@@ -67,7 +67,7 @@ async fn soon(redlock: &Redlock, limit: Duration) -> Option<Guard> {
     None
 }
 
-/// The bug: the nodes' records could not be written, and renewals counted no more.
+/// The bug: the nodes' records could not be written, and renewals stopped counting.
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_kept_while_the_memory_of_all_nodes_is_full() {
     let cluster = servers(3);
@@ -87,8 +87,8 @@ async fn locks_are_kept_while_the_memory_of_all_nodes_is_full() {
     assert!(redlock.try_lock("hourly").await.unwrap().is_none());
 }
 
-/// The bug: clients waited for a node that could not be told anything before they believed another node that had
-/// restarted, for good.
+/// The bug: clients waited forever to announce themselves to a read-only node before they counted
+/// another node that had restarted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_only_node_delays_no_other_node() {
     let cluster = servers(3);
@@ -107,8 +107,8 @@ async fn a_read_only_node_delays_no_other_node() {
     );
 }
 
-/// The bug: a client that could not reach the node went on naming the server that had been there, and the
-/// others took their own for a stranger, for good.
+/// The bug: a client that could not reach the node kept announcing its former id, so the other
+/// clients excluded the new server forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_cannot_reach_a_wiped_node_does_not_exclude_it_for_others() {
     let linked = Linked::new(servers(3), 1).unwrap();
@@ -130,8 +130,8 @@ async fn a_client_that_cannot_reach_a_wiped_node_does_not_exclude_it_for_others(
     assert!(soon(&far, SLACK).await.is_some(), "on the other two");
 }
 
-/// The bug: the restarted client did not know the id of the dead node. So the nodes had two changes of the
-/// list, of which nobody ended the first.
+/// The bug: the restarted client did not know the id of the dead node. So the nodes had two changes
+/// of the list, and the first was never completed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_membership_change_survives_a_node_death_and_a_client_restart() {
     let ttl = Duration::from_secs(1);
@@ -165,8 +165,8 @@ async fn a_membership_change_survives_a_node_death_and_a_client_restart() {
     assert!(soon(&next, SLACK).await.is_some(), "{:?}", next.nodes());
 }
 
-/// The bug: a client that could not tell the nodes any more that it used them went on renewing. Soon no node
-/// knew for how long its leases may last.
+/// The bug: a client that could no longer announce itself kept renewing. Soon no node knew how long
+/// its leases could last.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_ends_when_its_client_cannot_be_announced() {
     let cluster = servers(3);
@@ -213,7 +213,7 @@ async fn a_lease_does_not_migrate_to_a_server_that_others_do_not_use() {
     );
 }
 
-/// The bug: each of them sent its command to every node again and again, and then a release, and none
+/// The bug: each waiter sent its command to every node repeatedly, and then a release, and none
 /// recovered.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_send_nothing_during_a_quarantine() {

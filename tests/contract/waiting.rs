@@ -22,8 +22,8 @@ pub(crate) const KEY: &str = "job";
 /// The interval at which a waiter checks the lock even if it was not notified.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// A wait of this length means that a waiter [`by_notification`] was forgotten. Longer than a machine stands
-/// still.
+/// A wait of this length means that a waiter [`by_notification`] was forgotten. Longer than a pause
+/// of the machine.
 const FORGOTTEN: Duration = Duration::from_secs(15);
 
 /// FIFO order, but a waiter that was not notified sleeps for longer than [`FORGOTTEN`] instead of half a
@@ -186,8 +186,8 @@ async fn a_release_notifies_a_waiter_in_another_process() {
     ends_empty(&cluster).await;
 }
 
-/// The bug: the client behind four that had died looked after 16 s, and the one behind seven after two
-/// minutes.
+/// The bug: the client behind four that had died polled after 16 s, and the one behind seven after
+/// two minutes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_free_lock_is_taken_soon_when_the_holder_and_the_next_clients_have_died() {
     let cluster = servers(3);
@@ -280,8 +280,8 @@ async fn clients_that_saw_a_node_under_two_ids_share_a_queue() {
     }
 }
 
-/// The bug: whoever waited on a node with a key that nobody released there slept beside a lock that was free
-/// on all others.
+/// The bug: a waiter whose queue node had a stray key slept, although the lock was free on all
+/// other nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stray_key_on_one_node_blocks_no_waiter() {
     let cluster = servers(3);

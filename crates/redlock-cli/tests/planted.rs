@@ -53,7 +53,7 @@ fn kinds(fault: &str, seed: u32) -> BTreeSet<String> {
 
 #[track_caller]
 fn assert_found(fault: &str, kind: &str) {
-    // One run suffices, unless the machine stands still while the nodes forget.
+    // One run suffices, unless the machine is paused while the nodes lose their data.
     let found = (1..=SEEDS)
         .map(|seed| kinds(fault, seed))
         .any(|kinds| kinds.contains(kind));

@@ -1,4 +1,5 @@
-//! The simulated server beside a real one: both are asked the same at random, and answer the same.
+//! Differential tests: the simulated server and a real one get the same random commands, and must
+//! reply identically.
 //!
 //! `SIM_SEED` and `SIM_STEPS` choose another sequence; `REDIS_SERVER` names another server, as everywhere.
 
@@ -16,7 +17,7 @@ use redlock_sim::{ConnectionId, Persistence, Server, Settings, User, Version, Wa
 use redlock_testing::LocalCluster;
 use redlock_testing::support::Random;
 
-/// As many seeds, each on empty servers.
+/// The number of seeds. Each starts with empty servers.
 const SEEDS: u64 = 10;
 const STEPS: u64 = 2_000;
 
@@ -40,7 +41,7 @@ impl Client {
 struct Pair {
     cluster: LocalCluster,
     simulated: Server,
-    /// One that may do everything, one that may do less, and one that only looks at the keys.
+    /// One client with all permissions, one with fewer, and one that only reads the keys.
     clients: [Client; 3],
     now: WallTime,
     asked: u64,
@@ -112,7 +113,7 @@ impl Pair {
         self.now = wall_time(&theirs);
     }
 
-    /// Does one thing to both, and looks at all that it may have touched.
+    /// Applies one operation to both servers, and compares everything that it may have changed.
     fn step(&mut self, random: &mut Random, context: &str) {
         self.go_on();
         let mut touched = vec![random.pick(&KEYS)];
@@ -170,7 +171,7 @@ impl Pair {
         }
     }
 
-    /// Sends a request and a mark behind it, and compares all that comes before the mark.
+    /// Sends a request followed by a marker, and compares all replies before the marker.
     fn compare(&mut self, client: usize, request: &Request, context: &str) {
         self.asked += 1;
         let mark = format!("mark {}", self.asked);
@@ -244,7 +245,8 @@ fn sorted(reply: Reply, size: usize) -> Reply {
     Reply::Array(chunks.concat())
 }
 
-/// Whether two replies say the same, but for the words behind the code of an error and the time between them.
+/// Whether two replies are equal, ignoring the text after an error code and the time elapsed
+/// between them.
 fn agree(ours: &Reply, theirs: &Reply) -> bool {
     if let (Reply::Error(ours), Reply::Error(theirs)) = (ours, theirs) {
         return ours.split(' ').next() == theirs.split(' ').next();
@@ -272,7 +274,7 @@ const KEYS: [&str; 7] = ["k0", "k1", "k2", "h0", "z0", "z1", "x0"];
 const MEMBERS: [&str; 5] = ["c0", "c1", "d0", "k0", "k1"];
 const FIELDS: [&str; 3] = ["id", "sequence", "made"];
 const CHANNELS: [&str; 3] = ["c0", "c1", "d0"];
-/// Times to live are long, so that none ends by itself, or end at once.
+/// A TTL is either too long to expire during the test, or expires at once.
 const TTLS: [&str; 7] = ["100000", "200000", "3000000", "3000000", "0", "-5", "x"];
 const SCORES: [&str; 10] = [
     "1",
@@ -288,13 +290,13 @@ const SCORES: [&str; 10] = [
 ];
 const BOUNDS: [&str; 9] = ["-inf", "+inf", "0", "(0", "(2", "2", "(2.5", "-3", "x"];
 
-/// What scripts make of replies, and clients of what scripts return.
+/// The conversion of replies to script values, and of script results to replies.
 const VALUES: &str = "
     local list = { 1, -7.9, 'text', true, false, { 'in', 2 }, nil, 'never' }
     list[#list + 1] = 'end'
     return { list, tostring(tonumber(ARGV[1])), #KEYS, #ARGV, redis.pcall(unpack(ARGV)), { ok = 'FINE' } }";
 
-/// A command, by itself or in a script.
+/// A command, sent directly or from a script.
 fn request(random: &mut Random) -> Request {
     let command = command(random);
     let script = random.pick(&[
@@ -370,8 +372,8 @@ fn command(random: &mut Random) -> Request {
     })
 }
 
-/// Every field that the simulated server tells is told by a real one as well, and as many say the same on a
-/// new server.
+/// A real server reports every field that the simulated one does. The values are compared on a new
+/// server.
 #[test]
 fn simulated_and_real_server_report_the_same_facts() {
     let mut pair = Pair::start();

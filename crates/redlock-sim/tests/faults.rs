@@ -1,4 +1,4 @@
-//! What crashes, restarts, replicas and full memory leave of what a server knew.
+//! Tests of which data survives crashes, restarts, failovers and full memory.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
@@ -9,7 +9,7 @@ use redlock_sim::{ConnectionId, Data, Persistence, Server, Settings, WallTime};
 
 const START: WallTime = WallTime(1_700_000_000_000_000);
 
-/// So many milliseconds after the start.
+/// The time `millis` milliseconds after the start.
 fn at(millis: u64) -> WallTime {
     START.after(Duration::from_millis(millis))
 }
@@ -158,7 +158,7 @@ fn keys_expire_by_the_clock_that_the_caller_sets() {
     let mut server = server(Persistence::Always);
     tell(&mut server, "SET lock token PX 1000", at(0));
     assert_eq!(tell(&mut server, "PTTL lock", at(1_000)), ":0\r\n");
-    // Nobody has looked: a clock that is set back finds it alive.
+    // The key has not been accessed since it expired, so setting the clock back revives it.
     assert_eq!(tell(&mut server, "PTTL lock", at(400)), ":600\r\n");
     assert_eq!(keys(&mut server, at(1_001)), [""; 0]);
     assert_eq!(tell(&mut server, "PTTL lock", at(400)), ":-2\r\n");

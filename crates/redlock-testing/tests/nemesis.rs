@@ -161,8 +161,8 @@ fn clocks_are_stepped_and_run_at_another_rate() {
     let ahead = seconds(&cluster, 0) - seconds(&cluster, 1);
     assert!((690..=720).contains(&ahead), "{ahead}");
 
-    // The clock runs a thousand times too fast: it gains a second for each millisecond between the two
-    // questions.
+    // The clock runs a thousand times too fast: it gains a second for each millisecond between the
+    // two readings.
     cluster.set_clock_rate(1, 1_000_000_000).unwrap();
     let before = seconds(&cluster, 1);
     std::thread::sleep(Duration::from_millis(50));

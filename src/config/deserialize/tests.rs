@@ -20,7 +20,7 @@ fn a_serde_table_parses_like_a_file() {
     };
     let given = ["ttl", "clock_drift_factor", "keep_alive", "retry.strategy"].map(effective);
     assert_eq!(given, ["5s", "0.02", "false", "fixed"]);
-    // As a configuration has them that is made of variables:
+    // All values are strings in a configuration built from variables, such as
     // `APP_LOCKS__NODES=redis://a,redis://b`.
     let settings =
         read(r#"{"nodes": "redis://a,redis://b,redis://c", "quorum": "3", "keep_alive": "false"}"#);

@@ -133,8 +133,8 @@ fn no_error_shows_a_password() {
     }
 }
 
-/// The order of events: digits before a `#`, `/` or `?` were taken for a port, and so the beginning
-/// of the password for an address, which the error then named.
+/// The bug: digits before a `#`, `/` or `?` were parsed as a port. The start of the password thus
+/// became an address, which the error printed.
 #[test]
 fn a_password_that_is_not_encoded_is_not_taken_for_an_address() {
     for scheme in [

@@ -1,4 +1,4 @@
-//! Which source wins, and what is said of mistakes.
+//! Tests of the precedence of sources, and of the error messages.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -125,8 +125,8 @@ fn every_method_of_the_builder_is_a_setting() {
             None => Some(line).filter(|row| row.contains(") => ") && row.ends_with(';')),
         })
         .map(|method| method.split(['(', '<']).next().unwrap())
-        // A file cannot give a provider of credentials, and the program knows whether it only
-        // looks.
+        // A file cannot supply a credentials provider, and only the program knows whether it is a
+        // monitoring client.
         .filter(|method| !method.ends_with("credentials") && *method != "only_looks")
         .collect();
     assert!(methods.len() > 25, "{methods:?}");
@@ -161,7 +161,7 @@ fn later_sources_win_and_each_value_records_its_source() {
         ("max_wait", "0s", "code"),
         ("retry.first", "1ms", "r.toml:6:9"),
         ("retry.longest", "1s", "REDLOCK_RETRY__LONGEST"),
-        // It does not apply.
+        // This setting does not apply.
         ("retry.delay", "", ""),
     ] {
         assert_eq!(settings.shown(name), [value, origin], "{name}");
@@ -193,7 +193,7 @@ fn follow_on_errors_are_suppressed() {
     assert_eq!(wrong_ttl.mistakes_told().len(), 1);
     let wrong_node = toml("nodes = [1]\nquorum = 3");
     assert_eq!(wrong_node.mistakes_told().len(), 1);
-    // A default that does not fit is told where its cause is.
+    // A conflict with a default is reported at the setting that causes it.
     let told = "r.toml:2:7: node_timeout: 250ms (the default); must be above zero and below the ttl of 200ms";
     assert_eq!(toml_of("ttl = \"200ms\"").mistakes_told(), [told]);
 }
@@ -262,13 +262,13 @@ fn passwords_come_from_files_and_the_environment() {
         .of_environment(["REDLOCK_PASSWORD_ENV=PATH"])
         .settings();
     assert!(!settings.unwrap().first_password().is_empty());
-    // As editors on Windows save it.
+    // Windows editors add a byte order mark and CRLF.
     std::fs::write(&secret, "\u{feff}typed\r\n").unwrap();
     let settings = builder().settings().unwrap();
     assert_eq!(settings.first_password(), "typed");
 }
 
-/// What people were told of a wrong port, of `retry.delay`, and of a wrong password.
+/// The messages for an invalid port, for `retry.delay`, and for an invalid password.
 #[test]
 fn minor_mistakes_are_tolerated_or_diagnosed() {
     for nodes in [
@@ -284,7 +284,7 @@ fn minor_mistakes_are_tolerated_or_diagnosed() {
     let quoted = quoted.mistakes_told().remove(0);
     let says_why = quoted.contains("must be URLs without surrounding quotes");
     assert!(says_why, "{quoted}");
-    // A service in Docker and one under systemd held the same lock, and nobody was told.
+    // A service in Docker and one under systemd held the same lock, without any warning.
     for (prefix, warnings) in [("app:", 0), ("'", 0), ("\"app:\"", 1), ("'app:'", 1)] {
         let prefixed = toml("nodes = ['redis://a', 'redis://b', 'redis://c']");
         let prefixed = prefixed.of_environment([&*format!("REDLOCK_KEY_PREFIX={prefix}")]);
@@ -347,7 +347,7 @@ fn discarding_the_logins_keeps_lost_writes_allowed() {
     );
 }
 
-/// A file as people save and paste it.
+/// A file with typical artifacts of editors and of pasting.
 #[test]
 fn copy_and_paste_artifacts_in_a_file_are_tolerated() {
     let plain = "nodes = ['redis://a', 'redis://b', 'redis://c']\nttl = '5s'\nretry.strategy = 'fixed'\nquorum = 3\n";
@@ -407,7 +407,7 @@ fn unrelated_environment_variables_are_ignored() {
 }
 
 /// The order of events: `redlock run --slots` set `REDLOCK_SLOT`, and its command, a client of the
-/// same version, took the variable for a setting and did not start.
+/// same version, mistook the variable for a setting and did not start.
 #[test]
 fn an_unknown_variable_is_an_error_only_if_it_resembles_a_setting() {
     let unlike = toml(NODES).of_environment([

@@ -26,7 +26,7 @@ fn the_dashboard_shows_metrics_that_exist_and_no_others() {
             .chars()
             .take_while(|c| c.is_ascii_alphanumeric() || *c == '_')
             .collect();
-        // Those of the tool are compared beside the code that prints them.
+        // The tool's metrics are checked next to the code that prints them.
         if word.starts_with("redlock_doctor_") {
             continue;
         }

@@ -1,4 +1,4 @@
-//! A client whose own clock stands still, as on a machine that its host has frozen.
+//! Tests of a client whose clock stops, as on a frozen virtual machine.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
@@ -31,7 +31,7 @@ async fn a_short_clock_pause_keeps_locks_and_delays_new_ones_equally() {
         .keep_alive(false);
     let redlock = builder.connect_with(Arc::new(clock.clone())).await.unwrap();
     let guard = redlock.lock("job").await.unwrap();
-    // Nothing reaches the client meanwhile, because the nodes stand still, too.
+    // Nothing reaches the client meanwhile, because the nodes are paused, too.
     (0..3).for_each(|node| cluster.pause(node).unwrap());
     clock.pause();
     tokio::time::sleep(PAUSE).await;

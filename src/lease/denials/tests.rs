@@ -11,7 +11,7 @@ fn claim() -> Claim {
     Claim::many(["a", "b", "c"].map(resource).into())
 }
 
-/// What one node says: the taken keys and their owners.
+/// One node's reply: the taken keys and their owners.
 type Says = &'static [(usize, &'static str)];
 
 /// The error after these nodes have denied, each with the keys that are taken there and their

@@ -22,7 +22,7 @@ use crate::{Fencing, Redlock, RedlockBuilder, Retry};
 const SECOND: u64 = 1_000_000;
 
 fn builder(cluster: &LocalCluster) -> RedlockBuilder {
-    // Longer than the machine stands still, because a node that answers in time must never count as
+    // Longer than a pause of the machine, because a node that answers in time must never count as
     // silent.
     let patience = Duration::from_secs(4);
     Redlock::builder()
@@ -249,7 +249,7 @@ async fn a_score_that_cannot_be_exceeded_is_an_error_that_names_the_repair() {
     assert!(is_clean, "nothing is left behind");
 }
 
-/// Somebody has set it: removal never does.
+/// Set by hand: garbage collection never produces this value.
 #[tokio::test]
 async fn an_unexceedable_floor_is_named_in_the_error() {
     const FLOOR: &str = "redlock-quorum:floor";
@@ -332,7 +332,7 @@ async fn release_and_extension_leave_the_token_alone() {
 }
 
 /// The bug: the clock of a host with a node and a client stepped 8 days ahead. The client could not
-/// propose tokens, but it removed the token of a lock, which the node also took for older than a
+/// propose tokens, but it removed the token of a lock, which the node also considered older than a
 /// week. The next lock of that name got a lower token.
 #[cfg(target_os = "linux")]
 #[tokio::test]
@@ -397,8 +397,8 @@ async fn old_scores_are_removed_once_a_quorum_is_seen() {
     assert!(has("young-0"));
 }
 
-/// The token is removed, and then all clocks go back behind it. Without the floor, the next one is
-/// lower.
+/// The token is removed, and then all clocks are set back to before it. Without the floor, the next
+/// one is lower.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {

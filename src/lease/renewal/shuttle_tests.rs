@@ -1,4 +1,4 @@
-//! Schedules of answers to renewals beside the end of the lease.
+//! Interleavings of renewal replies with the end of the lease.
 
 use shuttle::thread;
 
@@ -8,8 +8,8 @@ use crate::protocol::EndReason;
 use crate::verification::planted::Fault;
 use crate::verification::shuttle_harness::{explore, finds_planted, with_client};
 
-/// The answer to a command that was sent at this time comes as the lease expires, while the holder
-/// looks.
+/// The reply to a command sent at this time arrives as the lease expires, while the holder checks
+/// its validity.
 fn expire_beside(answer: fn(Arc<SharedLease>, Moment)) {
     with_client(|coordinator, clock| {
         let lease = hold(&coordinator).unwrap();
@@ -83,8 +83,8 @@ fn renew_beside<const N: usize>(others: [fn(&Arc<SharedLease>); N]) {
     });
 }
 
-/// The bug: whoever had read the clock before the renewal, and got the lock of the lease after it,
-/// took the lease for over.
+/// The bug: a thread that read the clock before the renewal, and locked the lease's state after it,
+/// considered the lease expired.
 #[test]
 fn lease_survives_concurrent_renewal_and_validity_check() {
     explore(|| {
@@ -98,7 +98,7 @@ fn lease_survives_concurrent_renewal_and_validity_check() {
     });
 }
 
-/// The runtime runs again while the watch renews its locks.
+/// The runtime resumes while the watchdog renews its leases.
 #[test]
 fn lease_survives_concurrent_renewer_and_watchdog() {
     explore(|| {

@@ -14,9 +14,9 @@ fn a_foreign_key_denies_only_its_own_lease() {
 }
 
 /// A writer becomes a reader on another thread while the renewals of its client are written. The
-/// bug: the writer was sorted among the locks that exclude others, and its command was then written
-/// for readers, so that the keys of all others in the command became readers' keys. Readers got in
-/// beside the holders of mutexes.
+/// bug: the writer was sorted among the exclusive locks, and its command was then written for
+/// readers, so that the keys of all others in the command became readers' keys. Readers could then
+/// acquire held mutexes.
 #[test]
 fn a_downgrade_during_renewal_affects_no_other_lock() {
     let (_home, coordinator) = unconnected(SystemEnv);

@@ -1,4 +1,4 @@
-//! Schedules of the keeper's task, those who take leases and drop them, and a shutdown.
+//! Interleavings of the renewer, threads that acquire and drop leases, and a shutdown.
 
 use shuttle::{future, thread};
 
@@ -34,7 +34,7 @@ fn a_lease_acquired_while_the_renewer_exits_is_still_renewed() {
     });
 }
 
-/// Ends the client with `close` while its leases are checked, and looks whether one is left.
+/// Ends the client with `close` while its leases are checked, and checks whether a lease remains.
 fn shut_down_beside_a_check(close: fn(&Coordinator)) {
     with_client(|coordinator, clock| {
         let lease = hold(&coordinator).unwrap();

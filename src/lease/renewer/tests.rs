@@ -1,10 +1,10 @@
-//! A keeper whose runtime has ended.
+//! A renewer whose runtime has ended.
 
 use super::*;
 use crate::clock::SystemEnv;
 use crate::lease::shared_lease::tests::{unconnected, won};
 
-/// The bug: the runtime dropped the task before its first poll, but the keeper took the task for
+/// The bug: the runtime dropped the task before its first poll, but the renewer considered the task
 /// running.
 #[test]
 fn a_lease_acquired_during_runtime_shutdown_is_refused() {

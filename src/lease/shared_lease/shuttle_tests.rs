@@ -1,4 +1,4 @@
-//! Schedules of all who share a lease: its guard, the keeper, and those who watch.
+//! Interleavings of the users of a lease: its guard, the renewer, and observers.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(in crate::lease) fn watch(lease: &Arc<SharedLease>) -> thread::JoinHandle<()
     })
 }
 
-/// The guard is dropped while the lease expires, and somebody asks for the token.
+/// The guard is dropped while the lease expires, and another thread asks for the token.
 #[test]
 fn a_lease_ends_once_and_wakes_all_observers() {
     explore(|| {

@@ -14,7 +14,8 @@ async fn connect() -> (InProcessCluster, Redlock) {
     (cluster, redlock)
 }
 
-/// What services do with a future: these did not compile while it borrowed from a mutex.
+/// Typical uses of a lock future in services. They do not compile if the future borrows from a
+/// mutex.
 #[tokio::test(start_paused = true)]
 async fn lock_future_borrows_nothing() {
     struct Job {
@@ -37,7 +38,7 @@ async fn lock_future_borrows_nothing() {
     waiting.await.unwrap().unwrap().finish().await.unwrap();
 }
 
-/// One error for all that a service does with a lock.
+/// One error type covers all lock operations of a service.
 #[tokio::test(start_paused = true)]
 async fn all_lock_operations_convert_to_one_error_type() {
     async fn work(redlock: &Redlock, name: &str) -> Result<Guard, Error> {
@@ -69,8 +70,8 @@ async fn all_lock_operations_convert_to_one_error_type() {
     }
 }
 
-/// The bug: `let Ok(guard) = mutex.try_lock().await else { return }` took an outage for another
-/// holder, and no host made the report.
+/// The bug: `let Ok(guard) = mutex.try_lock().await else { return }` treated an outage as
+/// contention, and no host ran the job.
 #[tokio::test(start_paused = true)]
 async fn try_returns_none_only_for_contention() {
     let (cluster, redlock) = connect().await;

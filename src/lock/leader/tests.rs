@@ -66,7 +66,7 @@ fn the_text_of_a_leader_cannot_forge_lines() {
 }
 
 /// The bug: after nodes had lost their data, the next leader had a lower term, and watchers never
-/// heard of it.
+/// reported it.
 #[test]
 fn a_lower_term_is_accepted_after_two_reads() {
     let leads = |term| {
@@ -97,8 +97,8 @@ fn a_lower_term_is_accepted_after_two_reads() {
     }
 }
 
-/// The bug: while the node list changed, a client of both lists said that nobody held what a client
-/// of one of them held.
+/// The bug: while the node list changed, a client of both lists saw no holder if the holder used
+/// only one of the lists.
 #[test]
 fn a_quorum_of_either_list_identifies_the_leader() {
     let value = LockValue::new(Token::new(&format_leader_label(7, 0, "a"), 1).as_bytes());

@@ -5,7 +5,7 @@ use crate::error::SettingsError;
 use crate::testing::InProcessCluster;
 use crate::{LockError, Redlock};
 
-/// The bug: in a process that was forked after `connect`, `lock` hung for ever, because none of the
+/// The bug: in a process that was forked after `connect`, `lock` hung forever, because none of the
 /// client's tasks is there.
 #[tokio::test(start_paused = true)]
 async fn a_client_of_another_process_is_refused() {

@@ -127,7 +127,7 @@ fn nothing_is_removed_where_the_clocks_disagree() {
     );
 }
 
-/// As clients of 0.1.1 to 0.1.3 want, for 7 days.
+/// Clients of 0.1.1 to 0.1.3 need a retention of 7 days.
 #[test]
 fn longest_retention_of_any_client_applies() {
     let server = Server::start();

@@ -72,7 +72,7 @@ fn closing_the_connection_fails_all_calls() {
     });
 }
 
-/// The search can fail: it finds a caller that gives its waker to nobody.
+/// The search can fail: it finds a caller that does not register its waker.
 #[test]
 fn planted_lost_wakeup_is_detected() {
     finds(ALL_WAIT, || {

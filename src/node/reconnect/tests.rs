@@ -1,4 +1,4 @@
-//! How often a node that comes and goes is connected to, and how often it is logged.
+//! Tests of the reconnect and log rates for a flapping node.
 
 use super::*;
 
@@ -75,7 +75,7 @@ fn an_outage_logs_two_lines() {
     }
     assert_eq!(log.handle_up(), LogDecision::Write { repeated: Some(6) });
     assert_eq!(log.handle_steady(), LogDecision::Skip);
-    // That is another outage.
+    // This is a new outage.
     assert_eq!(log.handle_failure(&failure("closed"), at(30)), LOGGED);
 }
 

@@ -1,4 +1,4 @@
-//! What becomes of releases that are not answered.
+//! Tests of the retries of unanswered releases.
 
 use super::*;
 use crate::types::Resource;
@@ -38,7 +38,7 @@ impl Backlog {
         backlog
     }
 
-    /// A release that was sent comes back.
+    /// Requeues a release that was sent.
     fn push_again(&mut self, sent: DueRelease, now: Moment) {
         let level = (sent.level + 1).min(REPEATED_LEVEL_MAX);
         self.push(level, sent.release, now);

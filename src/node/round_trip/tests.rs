@@ -1,7 +1,7 @@
 use super::*;
 
-/// The bug: a client still took a node that had stood still for late, and waited where no release
-/// notified it.
+/// The bug: a client still considered a node slow after its pause, and waited on another node,
+/// where no release notified it.
 #[test]
 fn a_node_pause_does_not_count_as_latency() {
     let estimate = RoundTripEstimate::default();

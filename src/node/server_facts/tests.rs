@@ -1,4 +1,4 @@
-//! What is read from the answers of servers of all versions, and which of them may vote.
+//! Tests of parsing the facts of all server versions, and of which servers may vote.
 
 use super::*;
 
@@ -66,7 +66,7 @@ fn facts_determine_whether_a_server_may_vote() {
     assert_eq!((valkey.software(), valkey.version()), ("Valkey", "9.1.2"));
 }
 
-/// What managed services leave out.
+/// Managed services omit some facts.
 #[test]
 fn a_server_with_partial_facts_votes_if_state_loss_is_detectable() {
     // `CONFIG` is not known.
@@ -115,7 +115,7 @@ fn only_an_append_only_file_that_is_always_synced_is_durable() {
         ("", "", Persistence::Durable),
         ("aof_enabled:1", "aof_enabled:0", Persistence::Weak),
         ("status:ok", "status:err", Persistence::Weak),
-        // It answers before it syncs.
+        // This server replies before it syncs.
         ("7.0.15", "8.2.0\nio_threads_active:1", Persistence::Weak),
         ("7.0.15", "8.2.0\nio_threads_active:0", Persistence::Durable),
         ("7.0.15", "8.0.5\nio_threads_active:1", Persistence::Durable),
@@ -167,7 +167,7 @@ fn non_redis_replies_yield_no_facts() {
     let check = |info: &str| NodeFacts::parse(vec![text(info)])?.check_can_vote();
     let sentinel = check("redis_mode:sentinel\nrun_id:ab\n");
     assert_eq!(sentinel, Err(not_standalone_failure("sentinel")));
-    // The bug: Redis 3.2 was called a proxy, because it lacks a field.
+    // The bug: Redis 3.2 was reported as a proxy, because it lacks a field.
     let old = INFO.replace("master_replid:cd\n", "");
     let old = check(&old.replace("7.0.15", "3.2.13"));
     let version = "3.2.13".to_owned();

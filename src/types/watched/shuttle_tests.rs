@@ -1,4 +1,4 @@
-//! Schedules of those who change a value and those who wait for it.
+//! Interleavings of threads that change a value and threads that wait for it.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use shuttle::{future, thread};
 use super::*;
 use crate::verification::shuttle_harness::{ALL_WAIT, explore, explore_all, finds};
 
-/// Sets 1 and 2 beside waiters for these numbers.
+/// Sets 1 and 2 while other threads wait for these values.
 fn changes_beside(numbers: &[u8], waiter: fn(&Watched<u8>, u8)) {
     let value = Arc::new(Watched::new(0));
     let waiting = |least: &u8| {
@@ -46,7 +46,7 @@ fn no_version_is_missed() {
     });
 }
 
-/// The search can fail: it finds a waiter that looks first and listens then.
+/// The search can fail: it finds a waiter that reads the value before it subscribes.
 #[test]
 fn planted_late_subscription_is_detected() {
     finds(ALL_WAIT, || {

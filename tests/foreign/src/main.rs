@@ -1,5 +1,5 @@
-//! A client of the nodes by another Redlock crate. It is told by lines what to do, as `tests/python/client.py` is, which
-//! has the protocol.
+//! A client that uses another Redlock crate. It reads one command per line, in the protocol that
+//! `tests/python/client.py` describes.
 
 use std::time::Duration;
 

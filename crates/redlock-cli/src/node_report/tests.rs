@@ -1,6 +1,6 @@
 use super::*;
 
-/// The bug: one slow write in four, and "nobody can take a lock".
+/// The bug: a single slow write in four caused the finding "nobody can take a lock".
 #[test]
 fn a_node_is_too_late_when_none_of_its_votes_comes_in_time() {
     let table: [(&[u64], VoteTimeliness); 6] = [

@@ -86,7 +86,7 @@ fn settings_are_shown_with_source_and_description() {
 fn settings_table_fits_the_terminal() {
     let shown = Scene::new(3).type_at("config show --set=ttl=5s", "", 0);
     assert!(!shown.contains('\t') && shown.contains('\u{1b}'), "{shown}");
-    // One below the other.
+    // The sources are aligned in one column.
     let places = ["REDLOCK_NODES", "--set ttl"].map(|place| {
         let lines = shown.lines().filter_map(|line| line.find(place));
         lines.collect::<Vec<_>>()

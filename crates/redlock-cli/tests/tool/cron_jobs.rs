@@ -8,7 +8,7 @@ use crate::support::{Scene, assert_like, eventually, program};
 /// The options of a job in a crontab.
 const CRON: &str = "--no-wait --conflict-exit-code=0";
 
-/// The bug: who repeated the line of the crontab, after its job had failed, saw an exit code of 0 and no word.
+/// The bug: repeating the crontab line after its job had failed exited with 0 and printed nothing.
 #[test]
 fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
     let scene = Scene::new(3);
@@ -45,8 +45,8 @@ fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
     scene.assert_no_keys();
 }
 
-/// The order of events: a job hangs, or somebody has repeated one by day with the line of the crontab. The bug: all later
-/// runs were skipped, and cron had nothing to send.
+/// A job hangs, or an operator has rerun its crontab line by hand. The bug: all later runs were
+/// skipped silently, so cron sent no mail.
 #[test]
 fn a_run_skipped_because_of_an_earlier_run_is_reported() {
     let scene = Scene::new(3);
@@ -181,7 +181,7 @@ fn doctor_in_watch_mode_notices_a_changed_setting() {
     doctor.end(Signal::INT, 130);
 }
 
-/// Those who know other tools type what these call it.
+/// Users of other tools type the subcommand names that they know.
 #[test]
 fn subcommand_names_of_other_tools_are_aliases() {
     for (theirs, ours) in [("status", "doctor"), ("locks", "list"), ("unlock", "break")] {

@@ -67,7 +67,7 @@ fn a_signal_stops_the_demo_and_its_child_processes() {
     let scene = Scene::new(1);
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let demo = scene.start("demo");
-        // All workers have begun when a fault is told.
+        // All workers have started by the time a fault is reported.
         crate::support::eventually("it is at work", || {
             ["(kill)\n", "(pause)\n"]
                 .iter()

@@ -59,7 +59,7 @@ fn printed_urls_work_for_run_and_the_node_flag_overrides_the_environment() {
     // The nodes to which the environment points.
     scene.kill(&[0]);
     tool.prints("\n");
-    // One line is the whole object.
+    // The whole object is on one line.
     let line = tool.stdout().lines().next().unwrap().to_owned();
     let told: HashMap<String, [String; 5]> = serde_json::from_str(&line).unwrap();
     let nodes = told["urls"].join(" --node=");

@@ -59,7 +59,7 @@ fn systemd_restarts_services_for_ever() {
         assert_like(&unit, "[Unit]\n…\nStartLimitIntervalSec=0\n…\n[Service]\n…");
         let unit = unit.replace("/usr/local/bin/redlock", env!("CARGO_BIN_EXE_redlock"));
         scene.write("example.service", &unit);
-        // Where there is no systemd, nothing more can be said.
+        // The unit can be verified only if systemd is installed.
         let verify = "! command -v systemd-analyze || systemd-analyze verify ./example.service";
         assert_eq!(scene.shell(verify).finish().stderr, "", "{unit}");
     }

@@ -44,7 +44,7 @@ fn when_the_leader_is_killed_another_leads_with_a_higher_term() {
     assert!(second_term > first_term, "{second_term} after {first_term}");
     watch.prints("\"second\"");
     watch.end(Signal::INT, 130);
-    // The bug: it went on for ever, though nobody read what it wrote.
+    // The bug: `leader --watch` ran forever, although its output had no reader.
     piped.finish().ends(0);
 
     scene.create("go");
@@ -116,8 +116,8 @@ fn a_signal_ends_the_candidate_or_its_command() {
     scene.assert_no_keys();
 }
 
-/// The bug: with a wrong port, host or password a candidate waited for ever without a word, and its service
-/// looked active.
+/// The bug: with a wrong port, host or password a candidate waited forever without a message, and
+/// its service looked active.
 #[test]
 fn an_unsuccessful_candidate_reports_the_reason() {
     let scene = Scene::new(3);
@@ -146,7 +146,7 @@ fn an_unsuccessful_candidate_reports_the_reason() {
     candidate.finish().ends(0);
 }
 
-/// The bug: nothing was said, the unit looked active, and nobody led.
+/// The bug: no message was printed, the unit looked active, and there was no leader.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_candidate_whose_clock_is_wrong_says_so() {

@@ -3,8 +3,8 @@
 
 use crate::support::{Ended, Scene, shell};
 
-/// The order of events: `redlock run --slots` set `REDLOCK_SLOT`; the command, which reads its settings from
-/// the environment, took the variable for a setting and refused to start.
+/// The order of events: `redlock run --slots` set `REDLOCK_SLOT`; the command, which reads its
+/// settings from the environment, mistook the variable for a setting and refused to start.
 #[test]
 fn a_client_starts_under_each_kind_of_lock() {
     let scene = Scene::new(1);

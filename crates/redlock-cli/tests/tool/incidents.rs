@@ -21,7 +21,7 @@ use crate::support::{Scene, assert_like, eventually, is_like};
 const ASKED: usize = 60;
 const ASKED_EVERY: Duration = Duration::from_millis(500);
 
-/// What docs/troubleshooting.md says of an incident: the words of `redlock doctor`, as they follow each other.
+/// The phrases of `redlock doctor` that docs/troubleshooting.md lists for an incident, in order.
 fn documented(incident: &str) -> String {
     let page = include_str!("../../../../docs/troubleshooting.md");
     let begin = format!("| {incident} | ");
@@ -31,8 +31,8 @@ fn documented(incident: &str) -> String {
     format!("…{}…", cells[cells.len() - 1].replace(" … ", "…"))
 }
 
-/// Asks `redlock doctor` until it says what docs/troubleshooting.md promises, and checks that a job that starts
-/// then meets the same. `tool` is the tool, with variables in front.
+/// Runs `redlock doctor` until it prints what docs/troubleshooting.md promises, and checks that a
+/// new job sees the same state. `tool` is the command, preceded by any environment variables.
 fn examine(scene: &Scene, incident: &str, tool: &str, options: &str) {
     let expected = documented(incident);
     let run = |arguments| scene.shell(&format!("{tool} {arguments}")).finish();
@@ -52,7 +52,7 @@ fn examine(scene: &Scene, incident: &str, tool: &str, options: &str) {
     assert_eq!(said.code == 69, !gives_locks, "{said:#?}");
 }
 
-/// Plays an incident and its end, beside a service that takes locks before and after.
+/// Causes and repairs an incident while a service runs, which acquires locks before and after it.
 fn play(scene: &Scene, incident: &str, options: &str, fault: impl FnOnce(), repair: impl FnOnce()) {
     let (_service, address) = serve(scene, options);
     let takes = || {
@@ -102,7 +102,7 @@ fn a_permission_is_missing_or_a_password_was_changed() {
     play(&scene, "the password was changed", "", fault, repair);
 }
 
-/// A program that starts a server, with this before and behind its command line.
+/// A wrapper that starts a server, with the given text before and after its command line.
 fn server(directory: &TempDir, before: &str, behind: &str) -> PathBuf {
     let program = directory.path().join("server");
     let server = "\"${REDIS_SERVER:-$(command -v redis-server || command -v valkey-server)}\"";
@@ -150,7 +150,7 @@ fn a_disk_is_full_or_slow_or_has_files_of_a_newer_version() {
         restart();
     };
     play(&scene, "a node's disk is full", "", fault, repair);
-    // What an older server says to the files of a newer one.
+    // The error of an older server that loads the files of a newer one.
     let files = fs::read_dir(data(&scene, 2).join("appendonlydir")).unwrap();
     let mut files = files.map(|file| file.unwrap().path());
     let Some(base) = files.find(|file| file.to_string_lossy().contains(".base.")) else {
@@ -173,7 +173,7 @@ fn a_disk_is_full_or_slow_or_has_files_of_a_newer_version() {
 #[test]
 fn a_host_name_resolves_to_another_server() {
     let scene = Scene::new(4);
-    // Somebody else's node, with clients of its own.
+    // A node of another deployment, with its own clients.
     let others = format!("run --no-wait {} k -- true", scene.nodes(&[3]));
     scene.run(&others).ends(0);
     let copy = |from: &Path, to: &Path| {
@@ -258,7 +258,7 @@ fn dropping() -> (TcpListener, Vec<TcpStream>) {
     (listener, waiting)
 }
 
-/// The bugs: "healthy" on the day before, and "renew it" to people who had.
+/// The bugs: "healthy" on the day before the expiry, and "renew it" after the renewal.
 #[test]
 fn certificates_expire() {
     let authority = Authority::new("ours");
@@ -307,7 +307,7 @@ fn certificates_expire() {
     let fault = || {
         put(&over);
         load();
-        // They are renewed, and not loaded.
+        // The certificates are renewed, but not loaded yet.
         put(&good);
     };
     play(&scene, "certificates have expired", &options, fault, load);
@@ -326,7 +326,7 @@ fn one_host_has_another_list() {
     );
 }
 
-/// The nodes are well, and the next host leads when the lease of the first is over.
+/// The nodes are healthy, and the next host leads once the first host's lease has expired.
 #[test]
 fn the_leaders_host_is_paused() {
     let scene = Scene::new(3);
@@ -341,7 +341,7 @@ fn the_leaders_host_is_paused() {
     first.finish();
 }
 
-/// The bug: "a backup was loaded", and no word of the server that is the master now.
+/// The bug: "a backup was loaded", and no mention of the new master.
 #[test]
 fn sentinels_fail_over() {
     let scene = Scene::new(4);

@@ -45,7 +45,7 @@ fn a_signal_that_was_ignored_at_the_start_stays_ignored() {
     scene.assert_no_keys();
 }
 
-/// The bug: children of the shell that became `redlock run` were taken for the command's.
+/// The bug: children of the shell that became `redlock run` were mistaken for the command's.
 #[test]
 fn inherited_child_processes_are_left_alone() {
     let scene = Scene::new(3);
@@ -152,8 +152,8 @@ fn a_command_that_stays_stopped_is_ended_with_the_lease() {
     eventually("it has ended", || scene.read("code") == "74\n");
 }
 
-/// systemd passes sockets to the process that these variables name, and wants signs of life from it. Named by
-/// another process, they are somebody else's.
+/// systemd passes sockets to the process that these variables name, and expects watchdog pings from
+/// it. Variables that name another process are not meant for the command.
 #[test]
 fn systemd_socket_and_watchdog_variables_name_the_command() {
     let scene = Scene::new(1);

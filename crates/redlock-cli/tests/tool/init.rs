@@ -40,8 +40,8 @@ fn new_nodes_vote_once_they_are_declared() {
 #[test]
 fn a_used_node_is_reported_with_a_remedy() {
     let scene = undeclared(Durability::Always);
-    // The first node was met without keeping every write, and restarted; the second holds a lock; the third
-    // is down.
+    // The first node was observed while not durable, and has restarted; the second holds a lock;
+    // the third is down.
     scene.redis(0, "CONFIG SET appendfsync everysec");
     scene.run("doctor");
     scene.restart(&[0], Data::Kept);

@@ -78,8 +78,8 @@ fn break_removes_the_lock_and_its_holder_sees_the_loss() {
         .prints(0, "nobody holds \"k\"; there is nothing to break\n");
 }
 
-/// The bugs: `break` freed neither readers nor permits, and exited with 0; with a wrong number of slots nobody
-/// held any, and JSON told of the lock of this name instead.
+/// The bugs: `break` freed neither readers nor permits, and exited with 0; with a wrong number of
+/// slots no holder was found, and the JSON described the lock of this name instead.
 #[test]
 fn readers_and_permits_are_broken_too() {
     let scene = Scene::new(3);
@@ -260,7 +260,8 @@ fn only_an_active_holder_is_reported_as_continuing() {
     }
 }
 
-/// The order of events: `break` shows one of two readers and asks; another one comes; the answer is yes.
+/// `break` shows one of two readers and prompts. Another reader arrives, and then the user
+/// confirms.
 #[test]
 fn break_spares_a_reader_that_arrived_after_the_prompt() {
     let scene = Scene::new(3);
@@ -279,7 +280,7 @@ fn break_spares_a_reader_that_arrived_after_the_prompt() {
     scene.json("inspect k", 0, &left);
 }
 
-/// Two attempts under way have a key each, on nodes of their own.
+/// Two attempts in progress have one key each, on different nodes.
 #[test]
 fn each_owner_whose_key_is_removed_is_shown() {
     let scene = Scene::new(3);
@@ -292,8 +293,8 @@ fn each_owner_whose_key_is_removed_is_shown() {
     scene.assert_no_keys();
 }
 
-/// The name of the lock is that of a hash of an application. The bug: `run` said that another owner held it,
-/// `inspect` that nobody did, `break` that there was nothing to break, and `elect` waited without a word.
+/// An application's hash has the name of the lock. The bug: `run` said that another owner held it,
+/// `inspect` that nobody did, `break` that there was nothing to break, and `elect` waited silently.
 #[test]
 fn application_data_is_identified_as_such() {
     let scene = Scene::new(3);

@@ -51,7 +51,7 @@ fn locks_readers_and_slots_are_listed_by_prefix() {
     scene.json("list", 0, &json!({ "locks": all }));
     scene.json("list 'shop:['", 0, &json!({ "locks": [lock] }));
     scene.json("list shop:", 0, &json!({ "locks": [lock, slot, index] }));
-    // With a prefix for all names, they are told without it.
+    // Names are listed without the key prefix.
     let without = json!({ "locks": [{ "key": "exports" }] });
     scene.json("list --set=key_prefix=shop: exp", 0, &without);
     // Two of three have every key.
@@ -63,8 +63,8 @@ fn locks_readers_and_slots_are_listed_by_prefix() {
         .prints(69, "…this list may be incomplete: 127.0.0.1:…");
 }
 
-/// The bug: every row had a sixth column, which `read lock owner held left waiting` took for a part
-/// of the fifth.
+/// The bug: every row had a sixth column, which `read lock owner held left waiting` read as part of
+/// the fifth.
 #[test]
 fn only_a_job_that_has_ended_has_a_sixth_column() {
     let scene = Scene::new(3);
@@ -100,7 +100,8 @@ fn unknown_state_is_not_reported_as_no_locks() {
     );
 }
 
-/// The bug: "none", with exit code 1, beside a lock whose name came behind a thousand keys of an application.
+/// The bug: "none", with exit code 1, although a lock was held whose name came after a thousand
+/// keys of an application.
 #[test]
 fn a_lock_behind_many_application_keys_is_not_reported_absent() {
     let scene = Scene::new(3);

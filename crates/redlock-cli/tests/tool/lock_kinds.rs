@@ -43,7 +43,7 @@ fn slots_limit_the_number_of_concurrent_commands() {
     scene
         .run("run --no-wait --slots 2 k -- true")
         .tells(75, r#"…"k" has all 2 slots held by …"#);
-    // As while a larger number is deployed.
+    // This happens during the rollout of a larger slot count.
     scene
         .run("run --no-wait --slots 3 k -- sh -c 'echo $REDLOCK_SLOT'")
         .prints(0, "2\n");

@@ -43,7 +43,7 @@ fn a_key_that_is_gone_when_the_command_ends_is_a_loss_too() {
     tool.finish().tells(74, "…was lost…");
 }
 
-/// The bug: nothing told this loss from that of a quorum.
+/// The bug: this loss was indistinguishable from the loss of a quorum.
 #[test]
 fn a_command_that_exceeds_its_time_limit_is_reported() {
     let text = "redlock: the lock on \"k\" reached its max_hold of 300ms…";

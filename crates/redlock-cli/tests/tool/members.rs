@@ -47,8 +47,8 @@ fn a_membership_change_runs_to_completion() {
     let named = [0, 1, 2, 3, 4].map(|node| advice.contains(&scene.name(node)));
     assert_eq!(named, [true, true, true, false, false], "{advice}");
     assert_eq!(hindered["nodes"].as_array().unwrap().len(), 5);
-    // Clients of the next list come too early from the first client of both lists on, and not because this
-    // command looks. Two of these nodes replace others.
+    // Clients of the next list are too early from the moment the first client uses both lists.
+    // Running this command does not cause that. Two of these nodes replace others.
     stage(&scene, &next, 1, "no votes");
     job(&scene, &both);
     stage(&scene, &next, 1, "too early");
@@ -89,11 +89,12 @@ fn clients_of_a_retired_list_are_told_how_to_return_to_it() {
     job(&scene, &alone);
 }
 
-/// The bug: "steady: nothing to do" while two lists were in use, and no word of those who use the other one.
+/// The bug: "steady: nothing to do" while two lists were in use, and no mention of the clients of
+/// the other one.
 #[test]
 fn clients_of_another_list_are_named() {
     let scene = Scene::new(4);
-    // Who was there first is remembered for this long.
+    // The nodes remember for this long which list was in use first.
     let lasting = |nodes| lists(&scene, nodes, &[]) + " --set=max_ttl=60s";
     let ours = lasting([0, 1, 2]);
     job(&scene, &ours);
@@ -106,7 +107,7 @@ fn clients_of_another_list_are_named() {
     let (theirs, name) = hold(&lasting([1, 2, 3]), "theirs");
     let divided = json!({ "stage": "divided", "others": [name], "next": format!("…{name}…") });
     scene.json(&format!("members {ours}"), 1, &divided);
-    // Those who have to be restarted before a list can change.
+    // The clients that must be restarted before the list can change.
     let (former, name) = hold(&ours, "former");
     let both = lists(&scene, [0, 1, 2], &[1, 2, 3]);
     let hindered = json!({ "stage": "hindered", "next": format!("…{name}…") });

@@ -27,7 +27,7 @@ fn one_redis_grows_to_three_nodes_without_downtime() {
     job(&format!("--set=next_nodes={}", urls.join(","))).quietly(0);
 }
 
-/// The bug: "two of you may hold one lock", although the node had no vote until that was over.
+/// The bug: "two of you may hold one lock", although the node had no vote while that risk lasted.
 #[test]
 fn a_wiped_node_causes_no_split_brain_warning() {
     let scene = Scene::new(3);
@@ -61,7 +61,8 @@ fn nodes_that_are_far_away_need_longer_time_limits() {
     scene.json(&format!("tune --duration=1s {options}"), 0, &expected);
 }
 
-/// The bug: exit code 0 and no word of the third node, whose key kept everybody out when another node was down.
+/// The bug: exit code 0 and no mention of the third node, whose key blocked all clients when
+/// another node was down.
 #[test]
 fn a_lock_that_is_broken_while_a_node_is_down_has_to_be_broken_again() {
     let scene = Scene::new(3);
@@ -75,15 +76,15 @@ fn a_lock_that_is_broken_while_a_node_is_down_has_to_be_broken_again() {
     );
     scene.run("break --yes job").prints(0, &left);
     scene.restart(&[2], Data::Kept);
-    // As the words say.
+    // Follow the advice in the message.
     scene.run("break --yes job").ends(0);
     scene.kill(&[1]);
     scene.run(job).ends(0);
 }
 
-/// The bugs: "use 3 nodes, or 5" to people who had named all members, `appendfsync always` for a cluster, which keeps
-/// no vote by that, "start it" where the only member that the settings named was down, and "CLUSTER FORGET" alone for
-/// members that were well, but announced other ports.
+/// The bugs were wrong advice: "use 3 nodes, or 5" when all members were listed;
+/// `appendfsync always` for a cluster, where it preserves no vote; "start it" when the only listed
+/// member was down; and only "CLUSTER FORGET" for healthy members that announced other ports.
 #[test]
 fn a_redis_cluster_is_reported_as_one_node() {
     let members = LocalCluster::builder().nodes(4);
@@ -93,7 +94,7 @@ fn a_redis_cluster_is_reported_as_one_node() {
     eventually("the cluster votes", || examine().code == 0);
     let said = examine().stdout;
     assert!(!said.contains("appendfsync"), "{said}");
-    // The bug: it was called durable, and lost its vote with each restart.
+    // The bug: the node was reported as durable, and lost its vote with each restart.
     let expected = json!({ "nodes": [{ "durable": false }] });
     scene.json(&format!("doctor --sample=0s {one}"), 0, &expected);
 

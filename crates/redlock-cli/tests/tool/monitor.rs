@@ -2,9 +2,9 @@
 
 use crate::support::Scene;
 
-/// A monitor asks each node alone, with every command that takes no lock. Then a job takes a lock of all
-/// three nodes. The job exited with 69, because "clients used another server in its place": it took the
-/// monitor for clients of other nodes.
+/// A monitor queries each node separately, with every command that takes no lock. Then a job takes
+/// a lock of all three nodes. The bug: the job exited with 69, because "clients used another server
+/// in its place": it mistook the monitor for clients of other nodes.
 #[test]
 fn monitoring_does_not_block_jobs() {
     let scene = Scene::new(3);

@@ -21,7 +21,7 @@ const PAGE: &str = concat!(
     include_str!("../../../../docs/kubernetes.yaml"),
 );
 
-/// What stands behind `begin` in the pages, up to `end`.
+/// The text between `begin` and `end` in the pages.
 fn parts<'a>(begin: &'a str, end: &'a str) -> impl Iterator<Item = &'static str> + 'a {
     let rest = PAGE.split(begin).skip(1);
     rest.map(move |rest| rest.split(end).next().unwrap())

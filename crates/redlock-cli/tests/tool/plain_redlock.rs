@@ -10,7 +10,8 @@ use self::second_judge::{Finding, judge};
 use crate::chaos::chaos;
 use crate::support::Scene;
 
-/// No key outlives the next step, so that whoever wants a lock gets it from nodes that look at nothing.
+/// No key outlives the next step, so without the guards every client gets the lock that it
+/// requests.
 const STEPS: &str = r#"
 about = "The clocks of all nodes jump ahead all the time."
 duration = "8s"
@@ -40,7 +41,7 @@ nodes = "all"
 by = "2s"
 "#;
 
-/// What breaks first depends on the machine, so that a run which lacks something is followed by another one.
+/// The first violation depends on the machine, so a run that lacks an expected one is repeated.
 #[cfg(target_os = "linux")]
 #[test]
 fn both_checkers_detect_each_failure_of_plain_redlock() {
@@ -90,7 +91,7 @@ fn broken_in_a_run() -> Vec<String> {
 /// Calls of one lock, each with its process, its function, its token, and from when until when; and whether
 /// they have an order.
 const CASES: [(&[&str], bool); 10] = [
-    // One after the other. The second call began while the first client was there.
+    // Sequential holds. The second call began while the first client held the lock.
     (
         &[
             "0 acquire 5 1 2",
@@ -110,7 +111,7 @@ const CASES: [(&[&str], bool); 10] = [
         ],
         false,
     ),
-    // The token went back.
+    // The fencing token did not increase.
     (
         &[
             "0 acquire 5 1 2",
@@ -131,7 +132,7 @@ const CASES: [(&[&str], bool); 10] = [
         ],
         true,
     ),
-    // A writer beside a reader.
+    // A writer overlaps a reader.
     (
         &[
             "0 acquire-shared 5 1 2",
@@ -140,7 +141,7 @@ const CASES: [(&[&str], bool); 10] = [
         ],
         false,
     ),
-    // A reader beside a writer.
+    // A reader overlaps a writer.
     (
         &[
             "0 acquire 5 1 2",
@@ -153,9 +154,9 @@ const CASES: [(&[&str], bool); 10] = [
     (&["0 write 5 1 4", "1 write 6 2 3"], true),
     // The store took an older write after a newer one.
     (&["1 write 6 1 2", "0 write 5 3 4"], false),
-    // It refused it.
+    // The store refused the older write.
     (&["1 write 6 1 2", "0 refused 5 3 4"], true),
-    // It refused the newest write.
+    // The store refused the newest write.
     (&["1 write 6 1 2", "0 refused 7 3 4"], false),
 ];
 

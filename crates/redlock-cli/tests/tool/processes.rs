@@ -32,7 +32,7 @@ pub(crate) fn children(parent: u32) -> Vec<u32> {
     ids.map(|id| id.parse().unwrap()).collect()
 }
 
-/// Sends a signal to a process, which may have ended by itself.
+/// Sends a signal to a process, which may have exited already.
 pub(crate) fn kill(process: u32, signal: Signal) {
     let _ = kill_process(Pid::from_raw(process.cast_signed()).unwrap(), signal);
 }

@@ -12,7 +12,7 @@ fn run(scene: &Scene, options: &str) -> Ended {
     scene.run(&format!("run {SETTINGS} {options} k -- true"))
 }
 
-/// Runs the tool again and again, each time as a process of its own. The runs fail with the reason, the
+/// Runs the tool repeatedly, each time as a process of its own. The runs fail with the reason, the
 /// remaining time and the advice for this cause, until one succeeds.
 ///
 /// The node's uptime is no evidence. Only the node's record, written at the first observation, can end the
@@ -50,8 +50,8 @@ fn a_promoted_node_votes_again_after_its_quarantine() {
     );
 }
 
-/// The bug: `run` advised `redlock init` after each restart, and `init` then let nodes vote that had just
-/// forgotten a lock, without a word about it.
+/// The bug: `run` advised `redlock init` after each restart, and `init` then let nodes vote that
+/// had just lost a lock, without a warning.
 #[test]
 fn declaring_new_is_not_suggested_for_a_restarted_node() {
     let scene = Scene::of(LocalCluster::builder().durability(Durability::Volatile));
@@ -90,8 +90,8 @@ fn a_wait_that_covers_a_quarantine_waits_it_out_and_says_so_once() {
     assert_eq!(told.len(), 1, "{ended:?}");
 }
 
-/// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop after a
-/// restart in docs/operations.md only looked, and never ended.
+/// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop
+/// after a restart in docs/operations.md only observed the nodes, and never ended.
 #[test]
 fn running_a_job_before_each_check_lets_a_quarantine_end() {
     let scene = Scene::new(3);

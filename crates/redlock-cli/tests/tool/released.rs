@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::support::{Ended, Scene, assert_like};
 
-/// What a released tool printed: a line, its exit code, and its object, with one element of each list for
-/// each form that the elements have.
+/// The output of a released version: a command line, its exit code, and its JSON object. Each array
+/// has one element of each shape.
 const PRINTED: &str = include_str!("../../../../tests/released/tool.json");
 
 /// Fields whose values are words, which programs compare.
@@ -182,7 +182,7 @@ fn check_objects(scene: &Scene, when: &str) {
 }
 
 fn compare(ended: &Ended, expected: &Value) {
-    // A run of chaos is inconclusive where the machine stood still for its two seconds.
+    // A run of chaos is inconclusive where the machine was paused for its two seconds.
     let is_inconclusive = ended.code == 2 && ended.stdout.contains("\"inconclusive\"");
     if !is_inconclusive {
         assert_eq!(

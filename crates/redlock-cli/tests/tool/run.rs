@@ -93,7 +93,8 @@ fn the_tool_and_its_guardian_have_few_threads() {
     tool.finish().ends(0);
 }
 
-/// The bugs: "not found" of a script that is there, and no word of a command that the kernel had killed.
+/// The bugs: "not found" for an existing script, and no message when the kernel had killed the
+/// command.
 #[test]
 fn start_failures_and_kills_of_the_command_are_explained() {
     let scene = Scene::new(1);
@@ -129,7 +130,8 @@ fn a_lock_is_renewed_whatever_the_settings_say() {
     ended.finish().quietly(0);
 }
 
-/// The bug: it ended the command, because it compared the time with what it had been told before.
+/// The bug: the guardian killed the command, because it compared the time with an outdated
+/// deadline.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_paused_guardian_does_not_kill_a_healthy_command() {

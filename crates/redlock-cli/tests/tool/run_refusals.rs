@@ -17,7 +17,7 @@ fn the_holder_is_named_and_the_exit_code_is_the_callers_choice() {
         let run = format!("run {options} k -- touch ran");
         scene.run(&run).tells(code, told);
     }
-    // That is no conflict.
+    // An outage is not a conflict.
     scene.kill(&[0, 1]);
     scene
         .run("run --no-wait --conflict-exit-code=0 k -- touch ran")
@@ -82,8 +82,8 @@ fn a_process_that_outlives_its_run_may_lock_the_same_key() {
 fn conflicting_node_lists_are_reported_and_refused() {
     let scene = Scene::new(6);
     let five = scene.nodes(&[0, 1, 2, 3, 4]);
-    // The bug: one job that wanted all nodes stopped everybody, although any two of its quorums and theirs
-    // have a node in common.
+    // The bug: one job that wanted all nodes blocked all other clients, although any two of its
+    // quorums and theirs have a node in common.
     for quorum in ["", "--set=quorum=5", "--set=quorum=3"] {
         scene
             .run(&format!("run {five} {quorum} k -- true"))
@@ -139,8 +139,8 @@ fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
         .quietly(0);
 }
 
-/// The bugs: `members` raised an alarm after a job that had asked for more votes, and `doctor` had no word for
-/// those who used other nodes, if they came later.
+/// The bugs: `members` raised an alarm after a job that had asked for more votes, and `doctor` did
+/// not report later clients that used other nodes.
 #[test]
 fn members_and_doctor_agree_about_other_node_lists() {
     let scene = Scene::new(4);

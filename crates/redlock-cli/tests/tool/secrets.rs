@@ -83,7 +83,7 @@ fn no_output_contains_a_secret() {
 
     let nodes = "nodes = [\"redis://a\"]\n";
     for mistakes in [
-        // Settings in which a secret is wrong, or stands beside a mistake.
+        // Settings in which a secret is invalid, or is next to an error.
         "nodes = [\"redis://user:in-the-url%40plain@h:x\", \"redis://user:in-the-url@plain@h/x\"]",
         "nodes = [\"in-the-url@plain\", \"http://:in-the-url%40plain@h\", \"redis://:in-the-url@plain\"]",
         "nodes = [\"redis+sentinel://u:in-the-url@plain/s\", \"redis+sentinel://u:in-the-url/plain@h/s\"]",

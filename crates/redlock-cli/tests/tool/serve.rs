@@ -58,8 +58,8 @@ fn non_loopback_addresses_require_a_password() {
     assert_eq!(ask(&address, "AUTH secret"), "+OK");
 }
 
-/// The order of events: a node hangs with a `SET` that it has yet to read, its client is told that too few nodes answer,
-/// the server ends, and the node goes on. The bug: the log said "stopped", and nobody had the lock for an hour.
+/// A node hangs with an unread `SET`, the client gets a no-quorum error, the server exits, and the
+/// node resumes. The bug: the log said only "stopped", and the orphaned lock stayed for an hour.
 #[test]
 fn shutdown_during_an_outage_logs_orphaned_locks() {
     let scene = Scene::new(3);

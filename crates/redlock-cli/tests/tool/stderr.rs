@@ -8,7 +8,7 @@ use crate::support::{Scene, assert_like, eventually};
 /// Runs for longer than the lease, which therefore has to be renewed. The test reads the key meanwhile.
 const COMMAND: &str = "touch ready; until [ -e go ]; do sleep 0.02; done; exit 5";
 
-/// How much is logged, and who reads it.
+/// The verbosity, and the reader of the log.
 const READERS: &[(&str, &str)] = &[
     ("-v", "2>&1 | true"),
     ("-vv", "2>&1 | true"),

@@ -17,8 +17,8 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
-/// Settings of all tools: longer than the machine stands still, because a node that answers in time must
-/// never count as silent.
+/// Settings of all tools: longer than a pause of the machine, because a node that answers in time
+/// must never count as silent.
 const PATIENCE: [(&str, &str); 2] = [
     ("REDLOCK_NODE_TIMEOUT", "3s"),
     ("REDLOCK_CONNECT_TIMEOUT", "4s"),
@@ -27,9 +27,9 @@ const PATIENCE: [(&str, &str); 2] = [
 /// Marks the tools of these tests in their environment.
 const MARK: &str = "TESTED_BY";
 
-/// Waits until the tests have ended, however they do, and then ends the tools that are left, with what these
-/// have started. A tool that outlives its nodes would otherwise go on to those of later tests, which may get
-/// the same ports.
+/// Waits until the tests have exited for any reason, and then stops the remaining tools and their
+/// children. A tool that outlives its nodes would otherwise connect to the nodes of later tests,
+/// which may get the same ports.
 const REAP: &str = r#"
 trap '' HUP INT TERM
 read -r _
@@ -146,7 +146,8 @@ impl Scene {
         self.start(arguments).finish()
     }
 
-    /// Checks the object that the tool prints with `--json`. It ends with this code and without another word.
+    /// Checks the object that the tool prints with `--json`. The tool must exit with this code, and
+    /// print nothing else.
     #[track_caller]
     pub(crate) fn json(&self, arguments: &str, code: i32, expected: &Value) -> Value {
         let found = self.run(&format!("{arguments} --json")).json(code);
@@ -271,7 +272,7 @@ impl Scene {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// What the tool calls a node.
+    /// The node's name in the tool's output.
     pub(crate) fn name(&self, node: usize) -> String {
         format!("127.0.0.1:{}", self.cluster.port(node))
     }
@@ -312,7 +313,7 @@ impl Scene {
         (0..self.cluster.len()).for_each(|node| drop(self.redis(node, command)));
     }
 
-    /// Waits until a node tells this of itself.
+    /// Waits until a node reports this about itself.
     pub(crate) fn informs(&self, node: usize, text: &str) {
         let info = || self.redis(node, "INFO").text().unwrap().to_owned();
         eventually(text, || info().contains(text));
@@ -440,7 +441,7 @@ impl Running {
         eventually(text, || self.stdout().contains(text));
     }
 
-    /// Waits until it has said this on stderr.
+    /// Waits until the tool has printed this text on stderr.
     pub(crate) fn tells(&self, text: &str) {
         eventually(text, || self.stderr().contains(text));
     }
@@ -482,7 +483,7 @@ fn code_of(status: ExitStatus) -> i32 {
 /// A tool that has ended.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    /// As a shell shows it, also for a tool that was killed.
+    /// The exit code as a shell reports it, even if the tool was killed.
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -519,7 +520,7 @@ impl Ended {
         self
     }
 
-    /// Checks the exit code, and that nothing was said on stderr.
+    /// Checks the exit code, and that nothing was printed on stderr.
     #[track_caller]
     pub(crate) fn quietly(&self, code: i32) -> &Self {
         self.tells(code, "")

@@ -80,8 +80,8 @@ fn a_file_that_cannot_grow_stays_as_it_was() {
     assert_eq!(scene.read("redlock.toml"), file);
 }
 
-/// The bugs: the file got other line ends, and one that cannot be changed was found out when all was
-/// measured.
+/// The bugs: the file's line endings changed, and a read-only file was detected only after all
+/// measurements.
 #[test]
 fn windows_line_endings_are_preserved() {
     let scene = Scene::new(3);

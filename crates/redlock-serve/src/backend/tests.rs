@@ -35,8 +35,9 @@ async fn released_locks_do_not_evict_entries_of_held_locks() {
     );
 }
 
-/// The bug: only a release ended an outage. A server whose clients let their locks run out said at
-/// its end that too few nodes answer, waited for them, and named the locks of an outage long ago.
+/// The bug: only a release ended an outage. A server whose clients let their locks expire reported
+/// at shutdown that too few nodes answer, waited for them, and named the locks of an outage long
+/// ago.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
     let cluster = InProcessCluster::new();

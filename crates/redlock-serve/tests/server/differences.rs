@@ -45,7 +45,7 @@ const ALIKE: [&str; 22] = [
     "SUBSCRIBE __Booksleeve_MasterChanged|PING",
 ];
 
-/// Commands that one Redis answers in another way.
+/// Commands to which a single Redis replies differently.
 struct Difference {
     commands: &'static str,
     redis: &'static str,
@@ -169,7 +169,7 @@ fn differences_from_redis_match_the_documented_list() {
     }
 }
 
-/// What a server answers. Of errors the first two words, which clients look at.
+/// A server's reply. An error is reduced to its first two words, which clients match on.
 fn answers(port: u16, commands: &str) -> String {
     let mut client = Client::connect(port);
     let mut answers = Vec::new();

@@ -1,4 +1,4 @@
-//! What clients are answered, with nodes within the process.
+//! Tests of the server's replies, with in-process nodes.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
@@ -26,7 +26,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 
 /// Longer than anything takes on a machine that is busy.
 const LONG: Duration = Duration::from_secs(30);
-/// Between two questions for something that comes by itself.
+/// The interval for polling a condition.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The scripts of some clients, by the names that stand for them in commands.
@@ -80,7 +80,8 @@ const SCRIPTS: [(&str, &str); 4] = [
     ),
 ];
 
-/// The words of a command. Those between single quotes are one, and the name of a script stands for its text.
+/// Splits a command into arguments. Single quotes group an argument, and the name of a script
+/// stands for its text.
 fn words(command: &str) -> Vec<&str> {
     let mut words = Vec::new();
     for (number, part) in command.split('\'').enumerate() {
@@ -97,7 +98,7 @@ fn words(command: &str) -> Vec<&str> {
     words
 }
 
-/// A connection that asks in words.
+/// A connection that takes commands as text.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
@@ -121,10 +122,10 @@ impl Client {
         self.answer()
     }
 
-    /// All that comes until the server closes the connection.
+    /// Reads until the server closes the connection.
     fn rest(&mut self) -> String {
         let mut rest = Vec::new();
-        // The connection may be reset behind it.
+        // The connection may be reset after the last byte.
         let _ = self.0.read_to_end(&mut rest);
         String::from_utf8(rest).unwrap()
     }
@@ -152,8 +153,9 @@ fn shown(reply: &Reply) -> String {
 /// How often a command is repeated before the test fails.
 const REPEATS_MAX: usize = 6000;
 
-/// Plays a conversation, in which client `a` is the first. `…` stands for any text in an answer, and `~>` is behind a
-/// command that is repeated until it is answered so, as one that asks a server for what another one has just changed.
+/// Runs a conversation, in which `a` is the first client. `…` matches any text in a reply. A
+/// command followed by `~>` is repeated until it gets that reply, for example to read a change that
+/// another server has just made.
 #[track_caller]
 fn play(clients: &mut [Client], conversation: &str) {
     for line in conversation.trim().lines() {
@@ -339,7 +341,7 @@ fn locks_of_others_are_left_alone() {
 #[test]
 fn a_script_is_carried_out_on_the_value_that_it_read() {
     let scene = Scene::new();
-    // Another server has released the lock, and given it to somebody else.
+    // Another server has released the lock, and granted it to another client.
     let conversation = r#"
         a: SET k mine NX PX 10000 => +OK
         b: DEL k => :1
@@ -373,7 +375,8 @@ fn a_script_is_carried_out_on_the_value_that_it_read() {
     }
 }
 
-/// One holder reads its value, is late, and deletes the key of the next one, who has another server.
+/// A holder reads its value, is delayed, and deletes the key of the next holder, which uses another
+/// server.
 #[test]
 fn a_late_get_then_del_spares_the_next_holder() {
     let conversation = "
@@ -436,7 +439,7 @@ fn a_late_delete_spares_a_lock_acquired_concurrently() {
         late.ask("SET k a NX PX 100");
     }
     thread::sleep(Duration::from_millis(100));
-    // The look arrives after 0.5 s, and what follows it after 1 s.
+    // The read arrives after 0.5 s, and the next command after 1 s.
     scene.cluster.delay(Duration::from_millis(500));
     late.send("DEL k");
     thread::sleep(Duration::from_millis(750));
@@ -487,8 +490,8 @@ fn empty_transaction_checks_every_watched_lock() {
     play(&mut Scene::new().two_clients(), conversation);
 }
 
-/// The bug: `EXEC` answered a list of errors, which most libraries take for "done", so that each client went on as the
-/// holder.
+/// The bug: `EXEC` answered a list of errors, which most libraries treat as success, so that each
+/// client continued as the holder.
 #[test]
 fn an_unsupported_command_fails_the_whole_transaction() {
     let table = [
@@ -523,7 +526,8 @@ fn an_unsupported_command_fails_the_whole_transaction() {
     play(&mut clients, held);
 }
 
-/// python-redis-lock 4, walrus and Spring's `PUB_SUB_LOCK` tell others of a release. Who waits for that is refused.
+/// python-redis-lock 4, walrus and Spring's `PUB_SUB_LOCK` publish their releases. Waiting for such
+/// a message is refused.
 #[test]
 fn a_release_script_may_publish_a_notification() {
     let conversation = r#"
@@ -552,8 +556,8 @@ fn a_command_with_too_many_names_is_refused() {
     assert_eq!(client.ask("PING"), "+PONG");
 }
 
-/// phpredis leaves the error unread. The bug: it took the error for the answer to its next command, and so on, so that
-/// each command was told what the one before it had done.
+/// phpredis leaves the error unread. The bug: it read the error as the reply to its next command,
+/// and from then on each command got the reply to the previous one.
 #[test]
 fn a_scan_ends_the_connection() {
     let scene = Scene::new();
@@ -670,7 +674,7 @@ fn an_outage_always_returns_an_error() {
         a: EXEC => -EXECABORT…UNAVAILABLE";
     play(&mut clients, conversation);
     scene.cluster.reconnect();
-    // The release goes on, and nothing was taken.
+    // The release continues, and no lock was acquired.
     let conversation = "
         a: SET k b NX PX 60000 ~> +OK
         a: SET l b NX PX 60000 => +OK

@@ -8,8 +8,8 @@ fn a_reserved_port_is_not_given_twice_and_is_free_for_a_server() {
         std::thread::sleep(std::time::Duration::from_millis(10));
         TcpListener::bind((Ipv4Addr::LOCALHOST, first.number())).ok()
     };
-    // Not at once: a process that another test is about to start has a copy of the socket that
-    // looked for a free port.
+    // Binding is retried, because a process that another test is about to start has a copy of the
+    // socket that looked for a free port.
     let _server = (0..1000).find_map(bind).expect("the port is free");
     assert_ne!(
         ReservedPort::reserve_any(ExtraPorts::None)

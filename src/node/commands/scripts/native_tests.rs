@@ -21,9 +21,9 @@ const X: &str = "x:00000000000000000000000000000001";
 /// The second was taken with a value.
 const Y: &str = "y:00000000000080000000000000000002";
 
-/// What callers could ask for: a script, its keys and its arguments. Each word is one of those
-/// between its bars; `X` and `Y` are the owners, and `L` is one of two locks. There are so few
-/// names that calls meet the keys of others.
+/// Templates of script calls: a script, its keys and its arguments. Bars separate the alternatives
+/// for a word; `X` and `Y` are the owners, and `L` is one of two locks. There are few names, so
+/// that calls often use the same keys.
 static CALLS: [(&LazyLock<LuaScript>, &str, &str); 18] = [
     (&ACQUIRE, "a|b", "X|Y nx px 40|300"),
     (&ACQUIRE_MANY, "a|b a|b", "40|300 1 X|Y X|Y"),
@@ -146,7 +146,7 @@ impl Scene {
         self.send(&[call, keys, split_arguments(arguments)].concat())
     }
 
-    /// Returns the answer, and what the listener hears.
+    /// Returns the reply, and the messages that the subscriber receives.
     fn send(&mut self, words: &[&str]) -> [String; 2] {
         let mut request = format!("*{}\r\n", words.len());
         for word in words {
@@ -159,7 +159,7 @@ impl Scene {
     }
 }
 
-/// What a client hears that is notified.
+/// The message that a notified client receives.
 fn notified(client: &str) -> String {
     let length = client.len();
     format!("*3\r\n$7\r\nmessage\r\n${length}\r\n{client}\r\n$4\r\nlock\r\n")
@@ -181,7 +181,7 @@ fn each_script_does_on_kvrocks_what_it_does_on_redis() {
 /// Makes the same random calls of the Lua scripts on Redis, and of the scripts on another server.
 fn compare_with_lua_on_redis(version: Version, is_native: bool, steps: u32) {
     let mut random = StdRng::seed_from_u64(30);
-    // "three" has left without a word.
+    // "three" has disconnected without leaving the queue.
     let mut scenes = [(Version::Redis7, false), (version, is_native)]
         .map(|(version, is_native)| (version, Scene::on(version, is_native, "one two")));
     let mut answers = BTreeSet::new();
@@ -205,7 +205,7 @@ fn compare_with_lua_on_redis(version: Version, is_native: bool, steps: u32) {
                 keys.clone()
             };
             let [answer, heard] = scene.eval(script, &keys, &arguments);
-            // A key that has expired is there until somebody asks for it.
+            // An expired key stays until it is accessed.
             scene.run(ANY_KEY);
             let left = format!("{:?}", scene.server.snapshot());
             [answer, heard, left]
@@ -254,8 +254,8 @@ fn a_client_that_cannot_be_marked_is_notified_only_once() {
     }
 }
 
-/// One line for all: readers that are next to each other are let in together, and a writer that
-/// came later follows them, also if it keeps new readers out.
+/// Readers and writers share one queue. Adjacent readers are admitted together, and a later writer
+/// follows them, even if it blocks new readers.
 #[test]
 fn clients_are_notified_in_queue_order() {
     let mut scene = Scene::new(false, "one two writer late");

@@ -7,7 +7,7 @@ use crate::testing::Reply;
 use crate::verification::support::Server;
 
 /// The bug: PEXPIRE came after the write. Where it was not permitted any more, a reader's key, an
-/// intent or a queue stayed for good, and a reader's key keeps everybody from writing.
+/// intent or a queue stayed forever, and a reader's key blocks all writers.
 #[test]
 fn no_key_is_created_without_an_expiry() {
     let server = Server::start();

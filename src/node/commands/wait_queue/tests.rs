@@ -23,7 +23,7 @@ fn with_a_clock() -> Server {
     Server(cluster.start().unwrap())
 }
 
-/// What clients do about the lock `job`.
+/// Client operations on the lock `job`.
 impl Server {
     /// `me` has the lock, and these clients wait for it, in this order.
     fn with_waiting(self, clients: &str) -> (Self, Subscriber) {
@@ -202,8 +202,8 @@ fn a_new_client_cannot_overtake_waiters() {
     assert_eq!(server.queue(), "called a, b, late");
 }
 
-/// A host stands still with two waiters, and the node takes their connections for alive. The bug:
-/// each of them was notified in vain, and kept the lock free until somebody looked again.
+/// A host with two waiters is frozen, and the node considers their connections alive. The bug: each
+/// of them was notified in turn, and the lock stayed free until the next poll.
 #[test]
 fn any_client_may_acquire_if_the_notified_one_does_not() {
     let (server, _clients) = Server::start().with_waiting("a b alive");
@@ -290,7 +290,7 @@ fn a_notification_dated_in_the_future_blocks_no_waiter() {
     }
 }
 
-/// The bug: clients that waited already stood behind all that came within the hour.
+/// The bug: existing waiters were ranked behind all clients that arrived within the next hour.
 #[cfg(target_os = "linux")]
 #[test]
 fn nobody_is_overtaken_when_the_clock_is_set_back() {
@@ -341,8 +341,8 @@ fn a_queue_expires_and_its_ttl_is_never_shortened() {
     assert!((200_000..=250_000).contains(&left()));
 }
 
-/// Where many wait, they sleep for long, and nobody would keep readers out for a writer that has
-/// become the first.
+/// Clients in a long queue poll rarely. Without a notification, a writer that has become first
+/// would not block new readers.
 #[test]
 fn first_client_of_a_long_queue_is_notified_of_its_rank() {
     let (server, mut clients) = Server::start().with_waiting("a b c");
@@ -373,7 +373,7 @@ fn each_client_learns_whether_others_are_ahead() {
 }
 
 /// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was
-/// sent again after `NOSCRIPT`, ran behind its removal, and kept readers out.
+/// sent again after `NOSCRIPT`, ran after its removal, and kept readers out.
 #[tokio::test]
 async fn intent_is_not_set_after_its_removal() {
     let server = Server::start();

@@ -48,7 +48,8 @@ fn errors_without_a_code_are_classified_by_text() {
     for (said, kind) in table {
         assert_eq!(kind_of(said), kind, "{said}");
     }
-    // The bug: the first lines of our script, and no word of `rename-command`.
+    // The bug: the error quoted the first lines of our script, and did not mention
+    // `rename-command`.
     let renamed = from_generic_error(
         "unknown command 'EVAL', with args beginning with: 'local function refuses(reply)' ",
     );

@@ -47,7 +47,8 @@ fn the_members_and_the_master_of_our_slot_are_read() {
         hosts.collect::<Vec<_>>()
     };
     assert_eq!(hosts(&report), ["a.test", "10.0.0.2", "c.test", "seed"]);
-    // The names may be those that only members know. Certificates are for them all the same.
+    // The host names may resolve only on the members, but the certificates are still issued for
+    // them.
     let slots = b"*1\r\n*4\r\n:0\r\n:16383\r\n*3\r\n$8\r\n10.0.0.1\r\n:7001\r\n$2\r\naa\r\n*3\r\n$-1\r\n:7003\r\n$2\r\ncc\r\n";
     report.apply_endpoints(&parse_preferred_endpoints(
         &redis::parse_redis_value(slots).unwrap(),
@@ -55,8 +56,8 @@ fn the_members_and_the_master_of_our_slot_are_read() {
     ));
     assert_eq!(hosts(&report), ["10.0.0.1", "10.0.0.2", "seed", "seed"]);
     assert_eq!(report.members[0].certified_as.as_deref(), Some("a.test"));
-    // The bug: a member that had got another address told its old one, and some clients followed
-    // it.
+    // The bug: a member that had moved to another address reported its old one, and some clients
+    // followed it.
     let restarted = parse(false, NODES, "aa").unwrap().members;
     assert_eq!(restarted[0], server("aa", "seed", 1));
     let alone = parse(

@@ -1,6 +1,6 @@
 use super::*;
 
-/// What servers answer to a login, and what is told of it.
+/// Tests of the servers' replies to a login, and of the resulting errors.
 #[test]
 fn no_error_of_a_login_repeats_a_password() {
     let table = [
@@ -35,7 +35,7 @@ fn no_error_of_a_login_repeats_a_password() {
     }
 }
 
-/// The bug: the client subscribed on such a connection, and took the messages for replies.
+/// The bug: the client subscribed on such a connection, and mistook the messages for replies.
 #[tokio::test]
 async fn a_server_that_answers_hello_in_resp2_does_not_speak_resp3() {
     let (mut ours, mut server) = tokio::io::duplex(1024);

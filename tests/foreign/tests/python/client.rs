@@ -62,7 +62,7 @@ impl Foreign {
         }
     }
 
-    /// The server keeps each lock for as long as programs believe that know one Redis.
+    /// The server keeps each lock for as long as a program written for a single Redis expects.
     pub(crate) fn promises_its_whole_ttl(mut self) -> Self {
         self.is_whole = true;
         self

@@ -56,7 +56,7 @@ async fn validity_windows_do_not_overlap_and_all_clients_progress() {
     .await;
 }
 
-/// Lets all clients contend while `faults` go on, and checks what they held.
+/// Lets all clients contend while `faults` are injected, and checks what they held.
 pub(crate) async fn play(
     cluster: &LocalCluster,
     ours: &RedlockBuilder,
@@ -65,7 +65,7 @@ pub(crate) async fn play(
     faults: impl AsyncFnOnce(&Run),
 ) {
     let run = Arc::new(Run {
-        // Ours have two ways to wait.
+        // Our two clients use different wait strategies.
         clients: theirs.len() + 2,
         ..Run::default()
     });

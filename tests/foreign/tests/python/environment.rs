@@ -107,7 +107,7 @@ fn make(directory: &Path, python: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs a program to its end. The error is all that it said.
+/// Runs a program to completion. The error contains its output.
 fn run(command: &mut Command) -> Result<(), String> {
     let ran = command.output().map_err(|error| error.to_string())?;
     if ran.status.success() {

@@ -29,8 +29,8 @@ const NODES: usize = 5;
 /// Longer than any test runs, so that a key of ours that is gone was removed and did not expire.
 const LONG: Duration = Duration::from_secs(60);
 
-/// How much longer than the protocols promise anything may take on a machine that is busy or stands still for
-/// a while.
+/// How much longer than the protocols promise anything may take on a machine that is busy or pauses
+/// for a while.
 const SLACK: Duration = Duration::from_secs(15);
 
 /// The key of pottery and RedLock.net for `job`, by default. The others add nothing to their names.

@@ -1,5 +1,5 @@
-//! What client libraries tell their programs about one Redis, and about `redlock serve`. `differences.rs` of redlock-serve
-//! has the same for commands.
+//! Compares the results that client libraries return with a single Redis and with `redlock serve`.
+//! `differences.rs` of redlock-serve does the same for commands.
 //!
 //! Each program gets a port and a word, and prints a line for each call:
 //!
@@ -25,7 +25,7 @@ pub(crate) struct Program {
     file: &'static str,
 }
 
-/// The libraries, their interpreters, what tells whether they are there, and the programs.
+/// The libraries, their interpreters, a check that they are installed, and the programs.
 const OTHERS: [[&str; 5]; 3] = [
     [
         "phpredis",
@@ -50,7 +50,7 @@ const OTHERS: [[&str; 5]; 3] = [
     ],
 ];
 
-/// Those that can run here.
+/// The programs that can run here.
 pub(crate) fn programs() -> &'static [Program] {
     static PROGRAMS: OnceLock<Vec<Program>> = OnceLock::new();
     PROGRAMS.get_or_init(|| {

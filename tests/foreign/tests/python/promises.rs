@@ -1,5 +1,5 @@
-//! One foreign implementation and ours, step by step. The foreign one blocks its thread, while ours has to look at its
-//! nodes.
+//! One foreign implementation and ours, step by step. The foreign one blocks its thread, while ours
+//! has to observe its nodes.
 
 use redlock_quorum::testing::support::eventually;
 use redlock_quorum::testing::{LocalCluster, Reply};
@@ -60,7 +60,7 @@ async fn neither_implementation_removes_the_others_key() {
     }
 }
 
-/// Those that can run here.
+/// The implementations that can run here.
 fn implementations() -> Vec<&'static str> {
     let mut implementations = CRATES.to_vec();
     if environment::python().is_some() {
@@ -75,7 +75,7 @@ async fn scene(implementation: &'static str) -> (LocalCluster, Foreign, Redlock)
     // Without renewals, because a renewal would find that the keys are gone, and set them again or end the
     // lease.
     let redlock = ours(&cluster).keep_alive(false).connect().await.unwrap();
-    // `connect` needs only a quorum, but these tests look at every node.
+    // `connect` needs only a quorum, but these tests inspect every node.
     let is_up = || redlock.nodes().iter().all(NodeStatus::is_connected);
     eventually(SLACK, "every node is connected", is_up).await;
     (cluster, theirs, redlock)

@@ -11,10 +11,10 @@ use crate::contend::{SECTIONS, play};
 use crate::programs::programs;
 use crate::{LONG, NODES, environment, start_server};
 
-/// Those of `client.py` that take one address.
+/// The implementations in `client.py` that take one address.
 const IMPLEMENTATIONS: [&str; 3] = ["redis-py", "pottery", "redlock-py"];
 
-/// How long a node stands still without which there is no quorum.
+/// How long a node that the quorum needs is paused.
 const OUTAGE: Duration = Duration::from_secs(2);
 
 /// The locks last longer than the test, so that one that stays after its release is seen.

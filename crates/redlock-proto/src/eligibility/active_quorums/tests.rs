@@ -4,12 +4,12 @@ fn nodes(nodes: &[usize]) -> NodeSet {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// The bugs: whoever had the former list, the next one or only some of the nodes was told that
-/// nobody held a held lock.
+/// The bugs: a client with the former list, the next list or a subset of the nodes saw a held lock
+/// as free.
 #[test]
 fn keys_are_counted_against_the_node_lists_in_use() {
-    // The lists in use, the ids of our nodes, those with the key; and whether somebody holds it, or
-    // may.
+    // Columns: the lists in use, the ids of our nodes, the nodes with the key, and whether the lock
+    // is or may be held.
     type Row = (
         &'static [&'static str],
         &'static [&'static str],

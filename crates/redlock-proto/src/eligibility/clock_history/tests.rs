@@ -24,7 +24,7 @@ fn ms(ms: u64) -> Moment {
     Moment::from_nanos(ms * 1_000_000)
 }
 
-/// What the node's clock says, in microseconds, which is at 500 s when ours is at 0.
+/// The node's clock reading in microseconds. It is 500 s when our clock is at 0.
 fn clock(ms: u64) -> u64 {
     (500_000 + ms) * 1000
 }
@@ -34,7 +34,7 @@ fn reading(at: u64, ahead: u64) -> ClockReading {
     ClockReading::at(ms(at), clock(at + ahead))
 }
 
-/// What the clock has gained, in milliseconds.
+/// The clock jump, in milliseconds.
 fn gained(rule: DriftAllowance, readings: &[(u64, u64)]) -> u128 {
     let mut history = ClockHistory::default();
     let readings = readings.iter().map(|(at, ahead)| reading(*at, *ahead));

@@ -50,8 +50,8 @@ fn a_pause_of_the_client_clock_delays_grants_only_briefly() {
     assert_eq!(delay(&jumps, 2), None);
 }
 
-/// The bug: the lease of a client whose machine had stood still seemed to go on where one node did
-/// not answer, and another one had renewed it.
+/// The bug: after a pause of the client's machine, a lease seemed valid if one node was silent and
+/// another had renewed it.
 #[test]
 fn a_pause_of_the_client_clock_also_applies_to_silent_nodes() {
     let mut jumps = empty_log(3);
@@ -64,7 +64,7 @@ fn a_pause_of_the_client_clock_also_applies_to_silent_nodes() {
     assert_eq!(jumps.max_jump_since(NodeId(2), at(11)), Duration::ZERO);
 }
 
-/// The bug: the answer was on its way for long, and a lease ended as much too late.
+/// The bug: a delayed reply made a lease end too late by the length of the delay.
 #[test]
 fn a_lease_is_shortened_by_the_uncertainty_of_a_clock_reading() {
     let mut jumps = empty_log(1);
@@ -78,8 +78,8 @@ fn a_lease_is_shortened_by_the_uncertainty_of_a_clock_reading() {
     assert_eq!(jumps.max_jump_since(NodeId(0), at(13)), Duration::ZERO);
 }
 
-/// The bug: the first gain was forgotten with the second one. The lease then went on for longer
-/// than its keys, and another client had the lock.
+/// The bug: the second jump replaced the first. The lease then outlasted its keys, and another
+/// client acquired the lock.
 #[test]
 fn a_long_lease_is_shortened_by_all_jumps_since_its_acquisition() {
     let mut jumps = empty_log(1);

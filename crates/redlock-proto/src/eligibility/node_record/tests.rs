@@ -153,8 +153,8 @@ fn a_promotion_is_a_state_loss_but_attaching_a_replica_is_not() {
     }
 }
 
-/// The bug: after a failover people were told that a backup was loaded, as soon as a client told
-/// the node of the last changes of its former master.
+/// The bug: a failover was reported as a restored backup as soon as a client compared the node with
+/// the last record versions of its former master.
 #[test]
 fn writes_missing_on_a_promoted_replica_are_not_a_rollback() {
     let mut look = Observation {
@@ -333,8 +333,8 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
     assert_eq!(told.list("2 of n b c").first_announced, 20 * S);
 }
 
-/// A node has restarted, and clients meet its new id one after the other. The bug: each client that
-/// had not met it yet took the mark back. Every write made the others ask for `INFO` again, and
+/// A node has restarted, and clients see its new id one after the other. The bug: each client that
+/// had not seen it yet cleared the mark. Every write made the others ask for `INFO` again, and
 /// 3,000 clients lost locks in that load.
 #[test]
 fn clients_leaving_a_list_in_sequence_cause_one_write() {
@@ -361,13 +361,13 @@ fn a_list_stays_marked_as_left_until_it_is_used_again() {
     );
     let again = left.then(&tell(22, "2 of n b c"));
     assert!(!again.list("2 of n b c").was_left_by_client);
-    // It is the same client, of which a node got another id. Otherwise a client that has come with
-    // other nodes before it would be the earlier one.
+    // This is the same client, after one of its nodes got a new id. Otherwise a client that had
+    // started with other nodes in the meantime would count as the earlier one.
     assert_eq!(left.list("2 of n b d").first_announced, 20 * S);
 }
 
-/// A monitor that named one node alone announced `1 of n`, and its own `max_ttl`. The next job took
-/// the other nodes for new servers, and counted none of their votes.
+/// A monitor that listed only one node announced `1 of n`, and its own `max_ttl`. The next job
+/// mistook the other nodes for new servers, and counted none of their votes.
 #[test]
 fn a_monitoring_client_records_only_node_facts() {
     let clock = ClockOffset {
@@ -407,8 +407,8 @@ fn a_monitoring_client_records_only_node_facts() {
     };
     assert_eq!(told(&restarted), told(&old));
 
-    // What nobody announces any more is forgotten all the same, so that the client sees what others
-    // will see.
+    // Stale announcements still expire, so that this client sees the same record as other clients
+    // will.
     looks.now = 60 * S;
     assert!(old.then(&looks).announced_ttls.is_empty());
 }
@@ -421,7 +421,7 @@ fn unchanged_observation_skips_record_write() {
     };
     let record = NodeRecord::after_observation(None, &again(20, 7));
     assert_eq!(record.then(&again(21, 7)), record);
-    // Or nodes would write of each other for ever.
+    // Otherwise each record update would cause an update on the peers, forever.
     assert_eq!(record.then(&again(21, 8)), record);
     assert_ne!(record.then(&again(22, 7)), record, "half a pause later");
 }
@@ -467,8 +467,8 @@ fn longest_retention_applies_while_its_client_may_be_active() {
     }
 }
 
-/// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: memory
-/// counted from then, so that the first lock after a night took 22 s.
+/// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: the node
+/// counted as intact only from then, so that the first lock after a night took 22 s.
 #[test]
 fn an_unused_server_is_intact_since_its_start() {
     let mut unused = Observation {

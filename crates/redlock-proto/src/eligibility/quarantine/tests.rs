@@ -8,7 +8,7 @@ use crate::{ClockOffset, Drift, Quorum, observation_interval};
 
 /// For all tests.
 impl NodeView {
-    /// What a client knows that has announced `told` with this reading of the clock.
+    /// The state of a client that has announced `told` at this clock reading.
     pub(crate) fn new(
         record: NodeRecord,
         reading: ClockReading,
@@ -41,7 +41,7 @@ fn at(seconds: u64) -> Moment {
     Moment::from_nanos(seconds * 1_000_000_000)
 }
 
-/// What the nodes' clocks say at this time of ours: they are ahead by 500 s.
+/// The nodes' clock reading at this client time. The nodes are 500 s ahead.
 fn clock(seconds: u64) -> u64 {
     (seconds + 500) * 1_000_000
 }
@@ -145,7 +145,7 @@ fn longest_ttl_on_any_node_applies_unless_announced_after_the_state_loss() {
 }
 
 /// All nodes lose their data while a client that is cut off holds a lock. A monitor is the first to
-/// meet them again, and announces no lease. A job comes three seconds later, when its own
+/// observe them again, and announces no lease. A job comes three seconds later, when its own
 /// announcement is too late to count.
 #[test]
 fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
@@ -162,7 +162,7 @@ fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
 
 #[test]
 fn observations_from_before_the_state_loss_do_not_end_a_quarantine() {
-    // It counts from our look at 100 s, unless the other node cannot be asked.
+    // It counts from our observation at 100 s, unless the other node is unreachable.
     for (is_up, end) in [(true, 124), (false, 114)] {
         let stale = until(|known| {
             known[0] = node("a", 90);
@@ -184,7 +184,7 @@ fn eviction_quarantines_a_node_unless_allowed() {
     let refused = evicted(Eviction::Refused);
     assert_eq!(refused, Some((119, QuarantineCause::Evicted)));
     let allowed = evicted(Eviction::Allowed);
-    // That of its memory, long over.
+    // Only the quarantine of the state loss applies, which ended long ago.
     assert_eq!(allowed, Some((24, QuarantineCause::Evicted)));
 }
 
@@ -238,7 +238,7 @@ fn a_joining_node_waits_until_lists_without_it_are_unused() {
     let without = [(WITHOUT, used(0, 80))];
     assert_eq!(newcomer(&without, Some(10)), Some(80 + 6 + 24));
     assert_eq!(newcomer(&without, Some(95)), Some(95 + 24));
-    // It was not told of them, and joins now.
+    // The lists were not announced to the node, which joins now.
     assert_eq!(newcomer(&without, None), Some(100 + 24));
     assert_eq!(newcomer(&[], Some(95)), None);
 }
@@ -262,15 +262,14 @@ fn a_later_list_does_not_quarantine_established_nodes() {
             vec![(WITH, used(0, 60)), (WITHOUT, used(62, 98))],
             Some(128),
         ),
-        // It is not of the node that tells of it.
+        // The list does not contain the node that stores it.
         (
             vec![(WITH, used(0, 100)), ("2 of a x y", used(0, 100))],
             None,
         ),
         // The leases of a list that was left may live.
         (vec![(WITHOUT, left)], Some(128)),
-        // The unmet node of a client that has not met all of its nodes may be `d`; `x` is another
-        // one.
+        // The unseen node of an incomplete list may be `d`; `x` is a different node.
         (vec![("2 of b c ~", used(0, 100))], None),
         (vec![("2 of b x ~", used(0, 100))], Some(130)),
     ] {
@@ -283,7 +282,7 @@ fn a_node_votes_once_it_is_announced_to_all_peers() {
     for (told, is_up, expected) in [
         (WITHOUT, true, true),
         ("2 of b c ~", true, false),
-        // It cannot be told.
+        // The client cannot announce itself to a node that is down.
         ("", false, true),
     ] {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
@@ -317,7 +316,7 @@ fn a_lease_spans_several_observation_intervals() {
     }
 }
 
-/// Clients that change the node list meet those that have not begun.
+/// The membership of a change intersects that of clients that have not begun it.
 #[test]
 fn an_intersecting_list_causes_no_quarantine() {
     let both = "2 of a b c > 2 of b c d";

@@ -149,7 +149,7 @@ fn an_aborted_migration_starts_a_quarantine() {
 }
 
 /// The bug: each client that could not read the count of evicted keys reset it, and the other
-/// clients took its return for new evictions. The node stayed in quarantine for good.
+/// clients mistook its return for new evictions. The node stayed in quarantine forever.
 #[test]
 fn an_unreported_count_of_evictions_stays_as_it_is() {
     let mut servers = [Server::declared_new(1)];

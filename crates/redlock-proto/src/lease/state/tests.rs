@@ -1,4 +1,4 @@
-//! One lock from its question to its release, and the rule of its deadline.
+//! Tests of one lease from its attempt to its release, and of the deadline rule.
 
 use super::*;
 use crate::{ClockReading, Decision, QuorumSize, stagger_fraction};
@@ -130,7 +130,7 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
     );
     assert_eq!(hold.releases(), released);
     assert_eq!(hold.deadline(at(200)), None);
-    // The answer to an earlier renewal comes between those to the releases.
+    // The reply to an earlier renewal arrives between the replies to the releases.
     hold.handle_renewed(NodeId(0), at(190), Vote::Granted, at(201));
     assert_eq!(hold.poll_end(at(2000)), None, "it ends once");
     let is_restored = hold.try_begin_restore(NodeId(0), Epoch::FIRST, at(201));
@@ -180,7 +180,7 @@ fn a_stale_fencing_token_does_not_count_and_is_raised() {
     hold.granted(1, RaiseOutcome::Stale);
     assert_eq!(hold.next_step(at(2)), AttemptStep::Raise(nodes([0, 1])));
     assert_eq!(hold.choose_fence_above_scores(&[100.0, 150.0], 0), Ok(151));
-    // The answer to the first question says nothing about the new token.
+    // The reply to the first request says nothing about the new token.
     hold.granted(2, RaiseOutcome::Raised);
     assert_eq!(hold.next_step(at(3)), AttemptStep::Raise(nodes([0, 1, 2])));
     assert_eq!(hold.choose_fence_above_scores(&[151.0, 150.0], 0), Ok(152));
@@ -266,7 +266,7 @@ fn renewal_validity_is_capped_by_max_hold() {
     assert_eq!(hold.deadline(at(800)), Some(at(1100)));
 }
 
-/// After a standstill of the process. The bug: the holder was told to allow a longer `max_hold`.
+/// After a process pause. The bug: the holder was told to allow a longer `max_hold`.
 #[test]
 fn expiry_before_max_hold_is_reported_as_expiry() {
     let mut hold = held();
@@ -280,7 +280,7 @@ fn deadline_is_exclusive() {
     assert_eq!(held().poll_end(at(988)), Some(EndReason::Expired));
 }
 
-/// Also the last answer that makes a quorum has to be in time.
+/// The reply that completes the quorum must also arrive in time.
 #[test]
 fn an_extension_after_the_deadline_does_not_revive_the_lock() {
     for answered in [[990, 990, 990], [985, 989, 990]] {
@@ -315,8 +315,8 @@ fn a_denied_extension_removes_the_nodes_vote() {
     assert_eq!(hold.poll_end(at(501)), Some(EndReason::Denied));
 }
 
-/// Node 1 restarts empty, while the answers of node 2 do not count yet, which has restarted before.
-/// The bug: the lock was lost, although nobody else could get it.
+/// Node 1 restarts empty, while node 2 is still quarantined after an earlier restart. The bug: the
+/// lock was lost, although nobody else could get it.
 #[test]
 fn a_node_with_state_loss_counts_until_its_deadline() {
     let mut hold = held();
@@ -326,7 +326,7 @@ fn a_node_with_state_loss_counts_until_its_deadline() {
     assert_eq!(hold.deadline(at(501)), Some(at(988)));
     assert_eq!(hold.last_vote(NodeId(1), at(501)), Vote::Denied);
     assert_eq!(hold.clone().poll_end(at(988)), Some(EndReason::Denied));
-    // It gets the key again, which is then removed by hand.
+    // The node's key is restored, and then removed by hand.
     assert!(hold.try_begin_restore(NodeId(1), Epoch::FIRST, at(510)));
     hold.handle_restored(NodeId(1), at(510), Vote::Granted, at(511));
     assert_eq!(hold.deadline(at(512)), Some(at(1488)));

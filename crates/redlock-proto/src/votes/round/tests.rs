@@ -141,7 +141,7 @@ fn one_denial_does_not_decide_a_round() {
 
 #[test]
 fn a_tie_of_four_votes_fails_both_attempts() {
-    // node-redlock waits for ever in this case, because it gives up only on a quorum of denials.
+    // node-redlock waits forever in this case, because it gives up only on a quorum of denials.
     let mut round = Round::new(Quorum::new(4, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Granted);
     round.handle_vote(NodeId(1), Vote::Granted);

@@ -106,7 +106,7 @@ fn a_client_that_becomes_first_polls_within_a_second() {
     assert!(head_state.wakes_at(7000) > 21_000, "it counts once");
 }
 
-/// The queue node alone may have a key that nobody releases.
+/// A stray key may exist on the queue node only.
 #[test]
 fn only_the_first_in_line_makes_periodic_attempts() {
     for (ahead, expected) in [(0, 30), (1, 0)] {
@@ -124,8 +124,8 @@ fn only_the_first_in_line_makes_periodic_attempts() {
     }
 }
 
-/// The bug: clients that no node could notify tried again after random pauses, which began anew
-/// after each lock. Who had just had the lock had it again, and others waited for ever.
+/// The bug: clients without notifications retried with a random backoff that was reset after each
+/// acquisition. The last holder therefore won again, and the others starved.
 #[test]
 fn without_notifications_the_first_in_line_polls_most_often() {
     let mut head_state = waiting(others(60_000));
@@ -141,8 +141,8 @@ fn without_notifications_the_first_in_line_polls_most_often() {
     }
 }
 
-/// The bug: the next head slept until its next check, beside a free lock. A notified client asks
-/// all nodes at once; when it is dropped half way, the next one does.
+/// The bug: the next head slept until its next poll, although the lock was free. A notified client
+/// asks all nodes at once; when it is dropped half way, the next one does.
 #[test]
 fn next_waiter_repeats_a_cancelled_attempt() {
     for reply in [
@@ -160,7 +160,7 @@ fn next_waiter_repeats_a_cancelled_attempt() {
             "{reply:?}"
         );
         head_state.lose();
-        // Somebody was faster, and the notification is answered.
+        // Another client was faster, and the notification is consumed.
         assert_eq!(
             head_state.next_action(at(1)),
             HeadAction::Register(NotifyTarget::Nobody)
@@ -217,7 +217,7 @@ fn head_backs_off_during_an_outage() {
         head_state.handle_outage(RetryPolicy::fifo(), Duration::ZERO, at(0), ALL);
         let until = head_state.wakes_at(0);
         assert!((pause - 1..=pause).contains(&until), "{until} of {pause}");
-        // A lost queue node disturbs nobody who does not wait there.
+        // The loss of a queue node affects only the waiters that are registered there.
         head_state.handle_queue_node_lost(at(0), ALL);
         assert_eq!(head_state.wakes_at(0), until);
         head_state.handle_notified();

@@ -110,7 +110,7 @@ fn hand_over_goes_to_a_head_that_is_first_among_all_clients() {
 
 /// Several slots of a semaphore may be released before the head has answered for the first. The
 /// bug: two that were released at once were both handed to it, or one while it took another one,
-/// and another process slept beside a free one.
+/// and another process slept although a slot was free.
 #[test]
 fn one_release_at_a_time_is_handed_over() {
     let mut line = line(3);
@@ -133,7 +133,8 @@ fn one_release_at_a_time_is_handed_over() {
     assert_eq!(line.plan_release_notification(), NotifyTarget::Nobody);
 }
 
-/// The bug: permits went in one by one, each after a round trip. Of 32 permits, 3 were in use.
+/// The bug: permits were acquired one at a time, each after a round trip. Of 32 permits, 3 were in
+/// use.
 #[test]
 fn permits_that_are_released_at_once_go_to_as_many_waiters() {
     let mut line = line_of(4, Sharing::Shared);
@@ -169,7 +170,7 @@ fn permits_that_are_released_at_once_go_to_as_many_waiters() {
     );
 }
 
-/// The bug: readers of one process went in one by one.
+/// The bug: readers of one process acquired the lock one at a time.
 #[test]
 fn readers_acquire_together_up_to_the_first_writer() {
     let mut line = line_of(4, Sharing::Shared);

@@ -49,7 +49,7 @@ impl Caller<'_> {
         attempt
     }
 
-    /// Sleeps behind the head. Returns until when.
+    /// Sleeps behind the head. Returns the wake-up time.
     fn waits_behind(&mut self, queues: &mut Queues, ms: u64) -> Moment {
         let step = self.next_step(queues, at(ms));
         let WaitStep::Sleep(until, SleepWatch::Nothing) = step else {
@@ -306,7 +306,7 @@ fn an_attempt_cut_short_by_max_wait_is_not_the_reported_cause() {
 }
 
 /// A reader has left its error in the wait queue, while the single attempt asked the queue node.
-/// The bug: an outage was told as "taken".
+/// The bug: an outage was reported as "taken".
 #[test]
 fn a_single_attempt_fails_with_its_own_error() {
     let claim = Claim::mutex("job");

@@ -15,8 +15,8 @@ fn tls_is_used_only_without_a_plain_port() {
     }
 }
 
-/// The bug: docker 29 says "invalid IP" of a container on the host's network, which was taken for
-/// one that does not run.
+/// The bug: docker 29 says "invalid IP" of a container on the host's network, which was mistaken
+/// for a stopped container.
 #[test]
 fn host_network_container_uses_the_host_address() {
     let host = |found| {
@@ -39,7 +39,7 @@ fn host_network_container_uses_the_host_address() {
     }
 }
 
-/// The bug: a password with a blank was cut, or taken for none.
+/// The bug: a password with a space was truncated or ignored.
 #[test]
 fn arguments_keep_their_spaces() {
     let table = [

@@ -3,7 +3,7 @@ use redlock_quorum::{ClockRate, Redlock};
 use super::*;
 use crate::node_report::Measurements;
 
-/// Checks what is said, with the default settings, of three nodes that vote: a part of each
+/// Checks the findings for three voting nodes with default settings. `expected` has a part of each
 /// finding.
 #[track_caller]
 fn assert_told(measured: [Measurements; 3], expected: &[&str]) {
@@ -65,7 +65,7 @@ fn round_trips_are_checked_against_node_timeout_and_ttl() {
         measured,
         &["Alternatively, set node_timeout to 3s or more."],
     );
-    // The worst is told first.
+    // The most severe finding is reported first.
     assert!(Severity::Problem < Severity::Note);
 }
 

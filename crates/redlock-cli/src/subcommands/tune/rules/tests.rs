@@ -64,7 +64,8 @@ fn proposed_ttl_covers_reconnects_and_many_round_trips() {
     }
 }
 
-/// The bug: one pause among 30 votes was the 99th percentile, and raised the time limits for good.
+/// The bug: one pause among 30 votes was the 99th percentile, and raised the time limits
+/// permanently.
 #[test]
 fn one_pause_does_not_change_the_tail_latency() {
     let mut votes = vec![ms(2); 30];
@@ -78,7 +79,7 @@ fn one_pause_does_not_change_the_tail_latency() {
     assert_eq!(tail_latency(&[]), None);
 }
 
-/// The bug: it was lowered to `ttl`, and `redlock run --ttl 20s` was refused.
+/// The bug: `max_ttl` was lowered to `ttl`, and `redlock run --ttl 20s` was refused.
 #[test]
 fn max_ttl_is_short_where_restarts_cost_votes_but_not_below_its_default() {
     let table = [
@@ -173,7 +174,7 @@ fn a_quorum_survives_a_failure_where_it_can() {
     assert_eq!((one.lock, one.may_forget), (None, 0));
 }
 
-/// What is proposed can be used, and is not proposed otherwise the next time.
+/// The proposed settings are valid, and a second run proposes the same values.
 #[test]
 fn proposals_are_consistent_and_stable() {
     for (vote, restarts) in [1, 90, 700, 5000]
