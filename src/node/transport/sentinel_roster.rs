@@ -57,6 +57,9 @@ impl SentinelRoster {
         let reported = reported.unwrap_or_default();
         let mut peers = self.peers_in(&replies);
         self.remove_duplicates(&mut replies);
+        if self.listed_are_majority(&replies, reported) {
+            self.total_min = self.listed.len();
+        }
         let master = majority_master(protocol, &replies, self.total_min.max(reported));
         // Only a majority can make the roster forget a Sentinel.
         if master.is_ok() {
@@ -76,6 +79,16 @@ impl SentinelRoster {
         RoundOutcome { master, voters }
     }
 
+    /// Whether several listed Sentinels have replied, and are a majority without any discovery. They
+    /// then decide as they would for a new client, however many others there once were.
+    fn listed_are_majority(&self, replies: &[VoterReply], reported: usize) -> bool {
+        let listed = replies
+            .iter()
+            .filter(|(voter, reply)| reply.is_ok() && self.is_listed(voter));
+        let count = listed.count();
+        count > 1 && count > reported.max(self.listed.len()) / 2
+    }
+
     /// Returns the discovered Sentinels that have replied, followed by all reported peers.
     fn peers_in(&self, replies: &[VoterReply]) -> Vec<Server> {
         let responders = replies
@@ -92,7 +105,10 @@ impl SentinelRoster {
         if reports(replies).any(|report| report.run_id.is_none()) {
             replies.retain(|(voter, _)| self.is_listed(voter));
         }
-        replies.sort_by_key(|(_, reply)| Reverse(reply.as_ref().ok().map(|report| report.epoch)));
+        replies.sort_by_key(|(voter, reply)| {
+            let epoch = reply.as_ref().ok().map(|report| report.epoch);
+            Reverse((epoch, self.is_listed(voter)))
+        });
         let mut counted = HashSet::new();
         replies.retain(|(_, reply)| {
             let run_id = reply.as_ref().ok().and_then(|report| report.run_id.clone());

@@ -123,3 +123,18 @@ fn number_of_polled_sentinels_is_limited() {
     let outcome = after_round_with("", "").conclude(vec![reply(SHARED, '0', &peers)]);
     assert_eq!(outcome.voters.len(), 1 + DISCOVERED_MAX);
 }
+
+/// Three more Sentinels run during a migration, and are then removed with `SENTINEL RESET`. The
+/// three that remain are no majority of the six that the client has seen.
+#[test]
+fn listed_sentinels_decide_again_after_discovered_ones_are_removed() {
+    let sentinels = Sentinels::new("locks".into(), "abc".chars().map(server).collect());
+    assert!(
+        sentinels
+            .conclude(replies("abcdef", "abcdef"))
+            .master
+            .is_ok()
+    );
+    assert!(sentinels.conclude(replies("abc", "abcdef")).master.is_err());
+    assert!(sentinels.conclude(replies("abc", "abc")).master.is_ok());
+}
