@@ -242,7 +242,7 @@ impl Guard {
     ///
     /// - [`ExtendError::Lost`]: the lease had already ended, so other clients may have held the
     ///   lock.
-    /// - [`ExtendError::NoQuorum`]: too few nodes replied by the deadline, so the lock may be free.
+    /// - [`ExtendError::NoQuorum`]: too few nodes confirmed by the deadline; the lock may be free.
     /// - [`ExtendError::Invalid`]: `at_least` is too long. The lock is released.
     ///
     /// # Cancel safety

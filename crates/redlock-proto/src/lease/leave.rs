@@ -18,6 +18,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub struct LeaveState {
     /// The votes of all tries. Grants and denials are final.
     round: Round,
+    /// The nodes that have failed to vote at least once.
+    missed: NodeSet,
     /// When the keys are to expire.
     expiry: Moment,
     /// The last deadline of the lease.
@@ -42,9 +44,9 @@ pub enum LeaveOutcome {
     Kept,
     /// The expiry has come while the lease still protected the lock. The keys need a release.
     Elapsed,
-    /// Too few nodes have our keys to form a quorum.
+    /// Too few nodes had our keys when the lease ended.
     Lost,
-    /// Too few nodes have replied by the lease's deadline.
+    /// Too few nodes have replied by the lease's deadline, or have returned with our keys.
     Unconfirmed,
 }
 
@@ -61,6 +63,7 @@ impl LeaveState {
                 outstanding: NodeSet::EMPTY,
                 ..Round::new(quorum)
             },
+            missed: NodeSet::EMPTY,
             expiry,
             deadline,
             // However little time is left, the nodes get a node timeout to reply.
@@ -71,6 +74,9 @@ impl LeaveState {
 
     /// Handles the reply of `node`. The vote of a disconnected node is unknown.
     pub fn handle_vote(&mut self, node: NodeId, vote: Vote) {
+        if vote == Vote::Unknown {
+            self.missed.insert(node);
+        }
         self.round.handle_vote(node, vote);
     }
 
@@ -96,10 +102,17 @@ impl LeaveState {
     }
 
     fn outcome(&self, now: Moment) -> Option<LeaveOutcome> {
+        // A node that was away may have lost the keys after the work had ended under a valid lease.
+        let at_first_try = Round {
+            denied: self.round.denied.without(self.missed),
+            ..self.round
+        };
         if self.round.decision() == Decision::Won {
             Some(LeaveOutcome::Kept)
-        } else if self.round.is_denied() {
+        } else if at_first_try.is_denied() {
             Some(LeaveOutcome::Lost)
+        } else if self.round.is_denied() {
+            Some(LeaveOutcome::Unconfirmed)
         } else if now < self.give_up_at {
             None
         } else if self.expiry <= self.deadline {

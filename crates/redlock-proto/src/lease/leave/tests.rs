@@ -36,7 +36,7 @@ fn only_a_node_with_an_unknown_vote_is_retried_and_gets_the_remaining_time() {
     assert_eq!(state.next_step(at(100)), send(&[], 59_900));
     for (vote, outcome) in [
         (Vote::Granted, LeaveOutcome::Kept),
-        (Vote::Denied, LeaveOutcome::Lost),
+        (Vote::Denied, LeaveOutcome::Unconfirmed),
     ] {
         let mut state = state.clone();
         state.handle_vote(NodeId(2), vote);
@@ -63,4 +63,12 @@ fn nothing_is_sent_after_the_expiry() {
     let mut state = sent(50, 9_000);
     state.handle_vote(NodeId(0), Vote::Unknown);
     assert_eq!(state.next_step(at(50)), LeaveStep::Wait(at(250)));
+}
+
+#[test]
+fn denials_of_the_first_command_are_a_loss() {
+    let mut state = sent(60_000, 9_000);
+    state.handle_vote(NodeId(0), Vote::Denied);
+    state.handle_vote(NodeId(1), Vote::Denied);
+    assert_eq!(state.next_step(at(1)), LeaveStep::Done(LeaveOutcome::Lost));
 }
