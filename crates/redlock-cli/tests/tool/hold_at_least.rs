@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+
 use crate::support::Scene;
 
 #[test]
@@ -55,4 +57,15 @@ fn an_invalid_hold_time_is_refused_before_the_command_runs() {
         .run("run --hold-at-least 366days --kill-after 366days k -- touch ran")
         .ends(0);
     assert!(scene.has("ran"));
+}
+
+/// A supervisor sends one SIGTERM, and kills the tool if it has not exited some seconds later.
+#[test]
+fn a_terminated_run_does_not_wait_for_an_outage_to_end() {
+    let scene = Scene::new(3);
+    let holder = scene.holder("run --ttl=20s --hold-at-least=1h k", "ready");
+    scene.kill(&[1, 2]);
+    holder.signal(Signal::TERM);
+    let ended = holder.finish();
+    assert!(ended.stderr.contains("a signal arrived"), "{ended:?}");
 }

@@ -248,7 +248,9 @@ impl Job<'_> {
         let key = guard.resource().to_owned();
         let exit = Exit::of_command(status);
         let interrupted = async {
-            events.next_terminating_signal().await;
+            if !events.is_ending {
+                events.next_terminating_signal().await;
+            }
             // Healthy nodes still get the time to confirm.
             sleep(client.settings.node_timeout()).await;
         };
