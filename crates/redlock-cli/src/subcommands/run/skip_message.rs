@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redlock_console::output::{setting, short};
 use redlock_console::{Audience, Exit, Failure, clock, quote};
-use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock};
+use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 
 use super::locks::LockKind;
 use crate::holder_format;
@@ -50,12 +50,7 @@ impl SkipContext {
         if !error.is_contended() {
             return error.into();
         }
-        let waited = if let LockError::Timeout { max_wait, .. } = error {
-            Some(max_wait)
-        } else {
-            None
-        };
-        self.held_failure(redlock, kind, keys, waited).await
+        self.held_failure(redlock, kind, keys, Some(&error)).await
     }
 
     /// Builds the failure for a lock that another owner holds. The message names that owner where
@@ -65,8 +60,12 @@ impl SkipContext {
         redlock: &Redlock,
         kind: LockKind,
         keys: &[String],
-        waited: Option<Duration>,
+        error: Option<&LockError>,
     ) -> Failure {
+        let taken = match error.map(LockError::reason) {
+            Some(LockError::Contended { taken, .. }) => &taken[..],
+            _ => &[],
+        };
         let mut keys = keys.to_vec();
         keys.sort_unstable();
         keys.dedup();
@@ -88,7 +87,7 @@ impl SkipContext {
             }) if holder.ended().is_some() => format!(
                 "{}; nothing was run. To rerun the job now, run `{freed_by}`, and then repeat \
                  this command without --hold-at-least",
-                describe_holders(kind, &found)
+                describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
                 holder,
@@ -97,7 +96,7 @@ impl SkipContext {
             }) if holder.remaining().is_none() => format!(
                 "{}; nothing was run. If the key is application data, rename the lock. Otherwise \
                  remove the key with `{freed_by}`",
-                describe_holders(kind, &found)
+                describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
                 holder,
@@ -111,10 +110,12 @@ impl SkipContext {
                 short(holder.held().unwrap_or_default())
             ),
             _ => {
-                let waited = waited.map_or_else(String::new, |time| {
-                    format!(" after waiting {}", setting(time))
-                });
-                let held = describe_holders(kind, &found);
+                let waited = if let Some(LockError::Timeout { max_wait, .. }) = error {
+                    format!(" after waiting {}", setting(*max_wait))
+                } else {
+                    String::new()
+                };
+                let held = describe_holders(kind, &found, taken);
                 format!("{held}{waited}; try again later, or allow more time with --wait")
             }
         };
@@ -190,7 +191,7 @@ fn is_held_by_readers(lock: &Inspection) -> bool {
 }
 
 /// Describes the holders in a phrase that follows the lock's name, such as "is held by ...".
-fn describe_holders(kind: LockKind, found: &[Inspection]) -> String {
+fn describe_holders(kind: LockKind, found: &[Inspection], taken: &[Taken]) -> String {
     let another = || "is held by another owner".to_owned();
     match (kind, found) {
         (LockKind::Slots(slots), _) => format!(
@@ -213,7 +214,11 @@ fn describe_holders(kind: LockKind, found: &[Inspection]) -> String {
                 let holder = holder_format::current_holders(lock).pop()?;
                 Some(format!("{:?} by {:?}", lock.resource(), holder.owner()))
             });
-            let held: Vec<_> = held.collect();
+            let mut held: Vec<_> = held.collect();
+            // While nodes are down, only the denials may name a holder.
+            if held.is_empty() {
+                held.extend(taken.iter().map(ToString::to_string));
+            }
             if held.is_empty() {
                 return another();
             }
