@@ -24,7 +24,7 @@ fn every_error_is_in_the_table_of_messages() {
             taken,
         }
     };
-    let errors: [Box<dyn std::error::Error>; 24] = [
+    let errors: [Box<dyn std::error::Error>; 23] = [
         LockError::Resigned.into(),
         LockError::Contended {
             resource: job(),
