@@ -9,6 +9,8 @@
 //! a list keeps its length, and never regains a removed node. A client is therefore the valid set
 //! with new ids if it has as many nodes, and each id is in that set or has appeared since its
 //! change began. The restart guard keeps such clients apart, as after any replacement of a server.
+//! A client with the length and the quorum of the barred set could equally be that set with new
+//! ids, and stays refused.
 
 use super::{ChangeProgress, Membership, MembershipUsage, VoterSet};
 use crate::eligibility::node_record::NodeRecord;
@@ -120,6 +122,7 @@ impl Bar<'_> {
         self.barred.is_complete()
             && self.valid.is_complete()
             && set.node_count() == self.valid.node_count()
+            && !set.has_same_size_and_quorum(self.barred)
             && others.all(|id| self.is_new(id))
     }
 

@@ -716,6 +716,16 @@ fn an_id_from_before_the_change_is_not_new() {
     assert_eq!(node.bar("2 of b c ~"), Some(MembershipRefusal::Retired));
 }
 
+/// The retired `b` and `c` restart empty, as `x` and `y`. The bug: a forgotten client passed for the
+/// valid list with new ids, and held a lock together with the quorum `d e`.
+#[test]
+fn a_retired_list_with_a_raised_quorum_and_new_ids_stays_refused() {
+    let node = Node::new().changed("3 of a b c > 2 of a d e");
+    assert_eq!(node.bar("3 of a x y"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.bar("2 of a x ~"), None);
+    assert_eq!(node.bar("3 of a d x"), None);
+}
+
 /// Five nodes shrink to three, which grow to five others. The bug: a client of the first list was
 /// compared only with the second, and its quorum `a b d` missed the quorum `c f g`.
 #[test]
