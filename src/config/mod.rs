@@ -230,7 +230,7 @@ impl RedlockBuilder {
     ///
     /// A call may take 30 times `connect_timeout`, but the node counts as down after one
     /// `connect_timeout`. If the previous call was faster than that, a late call is abandoned at that
-    /// point, and its retry gets the longer time.
+    /// point, and each retry gets twice as long.
     ///
     /// An error, a panic or a timeout is reported as
     /// [`NodeFailure::Credentials`](crate::NodeFailure::Credentials) for that node, and the next

@@ -1,6 +1,6 @@
 //! The timeout for calls of a node's credentials provider.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use super::NodeContext;
@@ -12,10 +12,18 @@ const SLOW_PROVIDER_FACTOR: u32 = 30;
 
 /// The timeout for a provider. It is generous, unless the previous call took less than the connect
 /// timeout. A late call of a fast provider has probably hung, and must be retried before held locks
-/// expire.
-#[derive(Default)]
+/// expire. Each timeout doubles the limit, in case the provider has become slow.
 pub(super) struct ProviderTimeout {
-    was_fast: AtomicBool,
+    /// The limit of the next call, as a multiple of the connect timeout.
+    factor: AtomicU32,
+}
+
+impl Default for ProviderTimeout {
+    fn default() -> Self {
+        Self {
+            factor: AtomicU32::new(SLOW_PROVIDER_FACTOR),
+        }
+    }
 }
 
 impl ProviderTimeout {
@@ -25,16 +33,18 @@ impl ProviderTimeout {
         context: &NodeContext,
         call: impl Future<Output = Result<T, NodeFailure>>,
     ) -> Result<T, NodeFailure> {
-        let mut limit = context.connect_timeout;
-        if !self.was_fast.swap(false, Ordering::Relaxed) {
-            limit = limit.saturating_mul(SLOW_PROVIDER_FACTOR);
-        }
+        let factor = self.factor.load(Ordering::Relaxed);
+        let limit = context.connect_timeout.saturating_mul(factor);
         let began = context.env.now();
         let result = tokio::time::timeout(limit, call).await;
-        let result = result.map_err(|_| no_credentials_within(limit))?;
         let is_fast = began.until(context.env.now()) < context.connect_timeout;
-        self.was_fast.store(is_fast, Ordering::Relaxed);
-        result
+        let next = if result.is_ok() && is_fast {
+            1
+        } else {
+            (factor * 2).min(SLOW_PROVIDER_FACTOR)
+        };
+        self.factor.store(next, Ordering::Relaxed);
+        result.map_err(|_| no_credentials_within(limit))?
     }
 }
 

@@ -171,3 +171,15 @@ async fn hung_provider_call_is_retried_before_a_lock_expires() {
     assert!(guard.is_valid());
     assert_eq!(calls.load(Ordering::Relaxed), 4);
 }
+
+/// The token service is away for a few seconds, so that two calls in a row hang.
+#[tokio::test(start_paused = true)]
+async fn a_short_outage_of_the_provider_delays_a_reconnect_only_briefly() {
+    let fleet = Fleet::new();
+    let delay = |call| [Duration::ZERO, Duration::MAX, Duration::MAX][call % 3];
+    let (redlock, _) = connect_with_provider(&fleet, delay).await;
+    redlock.ready(READY_TIMEOUT).await.unwrap();
+    fleet.network.servers()[0].drop_connections();
+    sleep(SECOND * 5).await;
+    assert!(redlock.nodes()[0].is_connected());
+}
