@@ -2,17 +2,19 @@
 # Compiles the examples of each released version with the present library, and fails at the first warning. Then lets
 # clients of the released library and of the present one contend for the same locks on the same nodes, while nodes are
 # killed and restarted. Fails if two of them ever hold a lock at the same time, or if one version never gets a lock.
-# Takes about a minute for each, and the first time a few more to compile.
+# Last, each version finishes a membership change that the other has begun.
+# Takes about two minutes for each, and the first time a few more to compile. RELEASED=COMMIT tests only that version.
 #
 # The clients are tests/released/client.rs, built with each library; tests/released/contend.rs plays and judges.
+# member.rs and change.rs have these roles in the membership change.
 set -eu
 
-RELEASED="931eaf8 6984287 c137027 c22ba79a 41ba6e6b b145925d"
+RELEASED=${RELEASED:-931eaf8 6984287 c137027 c22ba79a 41ba6e6b b145925d}
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 work=$here/target/released
 
 main() {
-    build present "$here" client contend
+    build present "$here" client contend member change
     for commit in $RELEASED; do
         source=$work/$commit
         if [ ! -d "$source" ]; then
@@ -20,9 +22,10 @@ main() {
         fi
         echo "released: programs for $commit with the library of today"
         check_examples "$commit" "$source"
-        build "released-$commit" "$source" client
+        build "released-$commit" "$source" client member
         echo "released: clients of $commit beside those of today"
         "$work/build/debug/present-contend" "$work/build/debug/released-$commit-client" "$work/build/debug/present-client"
+        "$work/build/debug/present-change" "$work/build/debug/released-$commit-member" "$work/build/debug/present-member"
     done
 }
 

@@ -20,10 +20,14 @@ mod causes;
 #[path = "../contract/certificates.rs"]
 mod certificates;
 #[expect(dead_code, reason = "a program of scripts/released.sh")]
+mod change;
+#[expect(dead_code, reason = "a program of scripts/released.sh")]
 mod client;
 #[expect(dead_code, reason = "a program of scripts/released.sh")]
 mod contend;
 mod kinds;
+#[expect(dead_code, reason = "a program of scripts/released.sh")]
+mod member;
 mod renamed;
 mod settings;
 
