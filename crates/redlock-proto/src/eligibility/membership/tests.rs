@@ -790,3 +790,15 @@ fn an_incomplete_form_of_a_done_change_does_not_stay() {
     assert_eq!(node.bar("2 of a c ~"), None);
     assert_eq!(node.bar("1 of a"), Some(MembershipRefusal::Retired));
 }
+
+/// `d` replaces `c`, that change is rolled back, and then `c` dies and is replaced. The bug: the
+/// dead node was taken for `d`, which the record had met last, so the old list kept its votes.
+#[test]
+fn the_dead_node_after_a_rollback_is_one_of_the_restored_list() {
+    let node = Node::of_list(OLD).changed("2 of a b c > 2 of a b d");
+    let node = node
+        .introduced("2 of a b d")
+        .changed("2 of a b d > 2 of a b c");
+    let node = node.changed("2 of a b ~ > 2 of a b e").later(100).told(OLD);
+    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+}

@@ -64,7 +64,8 @@ impl NodeRecord {
     /// they are its members that `change` does not mention. There are more candidates than unseen
     /// nodes if other nodes have got new ids since.
     ///
-    /// A voter set is dated by when its nodes were first announced as peers. Its own
+    /// A voter set is dated by when its nodes were first announced as peers, or by the change that
+    /// has led to it if that is later, as after a rollback. Its own
     /// [`MembershipUsage::first_announced`] is unsuitable, because a client that announces the set
     /// after a pause resets that time.
     pub(super) fn candidates_for_unseen<'a>(
@@ -87,9 +88,21 @@ impl NodeRecord {
             let newest = met
                 .map(|met| met.map_or(began, |met| met.first_announced))
                 .max()?;
+            let newest = self
+                .changes_to(list)
+                .filter(|at| *at < began)
+                .fold(newest, u64::max);
             (newest < began && missing.len() >= present.unseen).then_some((newest, missing))
         });
         earlier.max().map(|(_, missing)| missing)
+    }
+
+    /// Returns when each closed change to the nodes of `list` began.
+    fn changes_to(&self, list: &VoterSet) -> impl Iterator<Item = u64> {
+        self.memberships.iter().filter_map(|(change, used)| {
+            let leads_to_list = change.next.as_ref()?.members == list.members;
+            (leads_to_list && used.is_closed()).then_some(used.first_announced)
+        })
     }
 }
 
