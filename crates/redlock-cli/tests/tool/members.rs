@@ -38,6 +38,9 @@ fn a_membership_change_runs_to_completion() {
     let former = lists(&scene, [0, 1, 2], &[]);
     let both = lists(&scene, [0, 1, 2], &[2, 3, 4]);
     let next = lists(&scene, [2, 3, 4], &[]);
+    // A waiter keeps the former list in use, however long the next commands take.
+    scene.hold("taken", &[0, 1, 2]);
+    let waiter = scene.start(&format!("run {former} --wait=10m taken -- true"));
     job(&scene, &former);
     let steady = stage(&scene, &former, 0, "steady");
     assert_eq!(steady["nodes"][0]["lists"][0]["state"], "in use");
@@ -52,6 +55,7 @@ fn a_membership_change_runs_to_completion() {
     stage(&scene, &next, 1, "no votes");
     job(&scene, &both);
     stage(&scene, &next, 1, "too early");
+    drop(waiter);
 
     eventually("the change is done", || {
         job(&scene, &both);
