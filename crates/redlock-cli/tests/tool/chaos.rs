@@ -97,7 +97,7 @@ for = "19s"
 
 #[cfg(target_os = "linux")]
 #[test]
-fn what_an_assumption_allows_is_told_apart_from_what_is_wrong() {
+fn violations_under_a_broken_assumption_are_reported_separately() {
     let ended = chaos(&scenario(FAST), "--scenario mine.toml");
     let report = reports(&ended, 0, &json!({}));
     let excused = report["excused"].as_array().unwrap();
@@ -115,7 +115,7 @@ fn what_an_assumption_allows_is_told_apart_from_what_is_wrong() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn an_interrupt_ends_it_with_a_verdict() {
+fn an_interrupted_run_has_a_verdict() {
     let scene = Scene::new(1);
     let chaos = start(
         &scene,
@@ -134,7 +134,7 @@ fn an_interrupt_ends_it_with_a_verdict() {
 
 /// The bug: it threw the verdict away, as only a second interrupt may.
 #[test]
-fn an_interrupt_behind_the_last_fault_leaves_the_verdict() {
+fn an_interrupt_after_the_last_fault_keeps_the_verdict() {
     let scene = scenario("duration = \"2s\"\n[[fault]]\nnemesis = \"script-flush\"\n");
     let ends = "touch ends; until [ -e go ]; do sleep 0.1; done; sleep 1; exit";
     let program = format!("trap '{ends}' TERM; while :; do sleep 0.1; done");
@@ -151,7 +151,7 @@ fn an_interrupt_behind_the_last_fault_leaves_the_verdict() {
 /// cannot notice.
 #[cfg(target_os = "linux")]
 #[test]
-fn its_processes_end_when_it_is_killed() {
+fn child_processes_exit_when_the_tool_is_killed() {
     let pause = "duration = \"60s\"\n[[fault]]\nnemesis = \"pause-client\"\nfor = \"60s\"\n";
     let scene = scenario(pause);
     let chaos = start(&scene, "--scenario mine.toml --clients 2");
@@ -207,7 +207,7 @@ fn a_run_in_which_nothing_was_tested_is_not_clean() {
 }
 
 #[test]
-fn a_cut_of_a_client_is_in_the_report_with_the_names_of_the_nodes() {
+fn report_names_the_nodes_of_a_client_partition() {
     let scene = scenario(&format!("{CUT}nodes = [\"node 0\", 3]\n"));
     let ended = chaos(&scene, "--clients 3 --scenario mine.toml --report .");
     reports(&ended, 0, &json!({ "verdict": "clean" }));
@@ -245,7 +245,7 @@ fn a_run_in_which_nobody_had_a_lock_is_not_clean() {
 /// Nodes that somebody else runs, with a password. The bug: the search for keys did not log in, and a Redis Cluster was
 /// cut off ten times without effect.
 #[test]
-fn nodes_by_url_may_want_a_password_and_clusters_are_not_cut_off() {
+fn remote_nodes_support_passwords_and_clusters_are_not_partitioned() {
     let servers = LocalCluster::builder().nodes(3);
     let servers = servers.directive("requirepass", "secret");
     let clusters = servers.clone().cluster_mode(ClusterMode::Alone);
@@ -270,7 +270,7 @@ fn nodes_by_url_may_want_a_password_and_clusters_are_not_cut_off() {
 }
 
 #[test]
-fn mistakes_are_told_before_anything_starts() {
+fn usage_errors_are_reported_before_the_run_starts() {
     let scene = scenario("[[fault]]\nnemesis = \"kil\"\n[settings]\ntll = \"1s\"\n");
     let settings = "about = \"x\"\nduration = \"5s\"\n[settings]\nttl = \"1ms\"\n";
     scene.write("settings.toml", settings);
@@ -316,7 +316,7 @@ fn mistakes_are_told_before_anything_starts() {
 }
 
 #[test]
-fn the_ready_scenarios_are_listed() {
+fn built_in_scenarios_are_listed() {
     let listed = Scene::new(1).run("chaos --list");
     assert_eq!(listed.ends(0).stdout.lines().count(), 17, "{listed:?}");
 }
@@ -376,7 +376,7 @@ fn the_settings_say_how_many_local_nodes_there_are_and_which_quorum_is_judged() 
 }
 
 #[test]
-fn containers_of_others_are_attacked_only_after_a_yes() {
+fn faults_in_external_containers_need_confirmation() {
     let chaos = "chaos --set=ttl=9s --set=max_ttl=9s --nodes docker:shop-a,shop-b,shop-c";
     let shown = Scene::new(1).type_at(chaos, "n\n", 1);
     assert_like(&shown, "…\n  shop-b\n…no faults were injected…");
@@ -386,7 +386,7 @@ fn containers_of_others_are_attacked_only_after_a_yes() {
 /// of a run that was killed; and the command that repeats a run lost the quotes of its words, so that it
 /// ended the shell into which it was pasted.
 #[test]
-fn the_rule_for_clients_is_enough_for_nodes_of_others() {
+fn client_acl_rule_suffices_for_remote_nodes() {
     let scene = scenario(CUT);
     let page = include_str!("../../../../docs/nodes.md");
     let rule = page

@@ -48,7 +48,7 @@ fn job(scene: &Scene, options: &str) {
 }
 
 #[test]
-fn five_healthy_nodes() {
+fn five_healthy_nodes_pass() {
     let scene = Scene::new(5);
     let node = json!({
         "state": "votes", "role": "master", "appendfsync": "always", "durable": true, "maxmemory": 0,
@@ -77,7 +77,7 @@ fn five_healthy_nodes() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn clocks_that_run_at_a_wrong_rate() {
+fn wrong_clock_rates_are_reported() {
     let scene = Scene::of(LocalCluster::builder().nodes(3).adjustable_clocks());
     let rates = [0, 5_000, -200_000];
     (0..3).for_each(|node| scene.cluster.set_clock_rate(node, rates[node]).unwrap());
@@ -104,7 +104,7 @@ fn clocks_that_run_at_a_wrong_rate() {
 }
 
 #[test]
-fn each_node_that_is_lost_counts() {
+fn each_lost_node_is_reported() {
     let scene = Scene::new(5);
     scene.kill(&[2]);
     let down = problem(&scene, 2, "unreachable: …", "Start the server…");
@@ -134,7 +134,7 @@ fn each_node_that_is_lost_counts() {
 }
 
 #[test]
-fn one_that_may_evict_locks() {
+fn a_node_that_may_evict_locks_is_reported() {
     let scene = Scene::new(5);
     scene.redis(1, "CONFIG SET maxmemory 100mb");
     scene.redis(1, "CONFIG SET maxmemory-policy allkeys-lru");
@@ -145,7 +145,7 @@ fn one_that_may_evict_locks() {
 }
 
 #[test]
-fn one_that_restarted_without_its_data() {
+fn a_node_that_restarted_empty_is_reported() {
     let scene = Scene::new(5);
     // Clients that know the node by its earlier id are no clients with another list.
     job(&scene, "");
@@ -167,7 +167,7 @@ fn one_that_restarted_without_its_data() {
 }
 
 #[test]
-fn a_client_with_another_node_list() {
+fn a_client_with_another_node_list_is_reported() {
     let scene = Scene::new(4);
     let theirs = scene.nodes(&[1, 2, 3]);
     job(&scene, &scene.nodes(&[0, 1, 2]));
@@ -194,7 +194,7 @@ fn a_client_with_another_node_list() {
 }
 
 #[test]
-fn nodes_forget_their_clients_only_when_they_are_told_to() {
+fn nodes_forget_their_clients_only_on_request() {
     let scene = Scene::new(3);
     job(&scene, "");
     let shown = scene.type_at("nodes forget", "n\n", 1);
@@ -233,7 +233,7 @@ fn settings_that_could_be_better_are_noted() {
 }
 
 #[test]
-fn one_that_cannot_write_its_snapshots() {
+fn a_node_that_cannot_write_snapshots_is_reported() {
     let scene = Scene::new(3);
     let setting = |name| {
         let Reply::Array(pair) = scene.redis(1, &format!("CONFIG GET {name}")) else {
@@ -256,7 +256,7 @@ fn one_that_cannot_write_its_snapshots() {
 
 /// The limit is that of the tool itself: enough to start, and not for nine connections.
 #[test]
-fn too_few_files_for_the_tool() {
+fn a_low_open_file_limit_is_reported() {
     let scene = Scene::new(9);
     let doctor = scene.shell("ulimit -n 14; exec redlock doctor --sample=0s");
     let advice = "…Too many open files…\n    Raise the limit of open files for this process…";
@@ -265,7 +265,7 @@ fn too_few_files_for_the_tool() {
 
 /// The bug: "healthy", and not a word more, for a user who gets no lock.
 #[test]
-fn a_user_who_may_not_lock_is_told_so() {
+fn missing_lock_permissions_are_reported() {
     let scene = Scene::new(3);
     let told = "is not allowed to acquire locks, so locking was not tested";
     for missing in ["-set", "-zadd"] {
@@ -278,7 +278,7 @@ fn a_user_who_may_not_lock_is_told_so() {
 }
 
 #[test]
-fn a_node_that_soon_refuses_clients_is_a_problem() {
+fn a_node_near_its_client_limit_is_a_problem() {
     let scene = Scene::new(1);
     scene.redis(0, "CONFIG SET maxclients 100");
     let connect = |_| std::net::TcpStream::connect(("127.0.0.1", scene.cluster.port(0))).unwrap();
@@ -408,7 +408,7 @@ fn gauges_for_prometheus_and_what_to_do_about_each_alert() {
 /// Behind twemproxy and others that know only some commands, people were told of a "broken pipe" and sent to
 /// the firewall.
 #[test]
-fn a_proxy_that_closes_at_the_first_command_is_told_from_a_firewall() {
+fn a_closing_proxy_is_distinguished_from_a_firewall() {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = format!("--node=redis://{}", proxy.local_addr().unwrap());
     std::thread::spawn(move || {

@@ -79,7 +79,7 @@ fn acquire(log: &mut RunLog, client: usize, [asked, from, deadline]: [u64; 3], f
 }
 
 #[test]
-fn a_slot_has_one_holder_and_so_many_slots_so_many() {
+fn holders_are_limited_to_one_per_slot() {
     // Since when each client has which slot.
     let judged = |holds: &[(u64, usize)], slots| {
         let mut log = run(holds.len());
@@ -149,7 +149,7 @@ fn wrong(log: &RunLog) -> Vec<String> {
 }
 
 #[test]
-fn an_overlap_is_excused_by_what_breaks_an_assumption_and_by_nothing_else() {
+fn only_a_broken_assumption_excuses_an_overlap() {
     let ahead = Nemesis::ClockStep {
         step: ClockStep::Forward(Duration::from_secs(40)),
     };
@@ -190,7 +190,7 @@ fn an_overlap_is_excused_by_what_breaks_an_assumption_and_by_nothing_else() {
 }
 
 #[test]
-fn whoever_could_reach_a_quorum_must_get_on() {
+fn a_client_that_reaches_a_quorum_must_make_progress() {
     let waits = |hits: &[(FaultAction, u64, u64)]| {
         let mut log = run(2);
         for (act, from, healed) in hits {
@@ -228,7 +228,7 @@ fn whoever_could_reach_a_quorum_must_get_on() {
 }
 
 #[test]
-fn losses_are_told_in_time_and_stay_so() {
+fn losses_must_be_timely_and_final() {
     let told = |ms: u64, paused: Option<(u64, u64)>| {
         let mut log = run(1);
         acquire(&mut log, 0, [0, 10, 3_000], 1);
@@ -291,7 +291,7 @@ fn a_renewed_lease_lasts_until_its_last_deadline() {
 /// The bug: the next life took the place of one that was killed before it was ready, and its key
 /// seemed to be left behind.
 #[test]
-fn each_life_that_was_killed_is_remembered_ready_or_not() {
+fn every_killed_client_process_is_recorded_even_before_it_is_ready() {
     let mut log = run(1);
     log.handle_kill(0, 1, at(10));
     log.handle_kill(0, 2, at(20));
@@ -306,7 +306,7 @@ fn each_life_that_was_killed_is_remembered_ready_or_not() {
 }
 
 #[test]
-fn a_lock_that_a_dead_client_keeps_cannot_be_had() {
+fn a_dead_clients_lock_counts_as_unavailable() {
     let mut log = run(2);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
     log.handle_kill(0, 1, at(1_000));
@@ -329,7 +329,7 @@ fn a_lock_that_a_dead_client_keeps_cannot_be_had() {
 }
 
 #[test]
-fn what_a_late_writer_gets_is_counted() {
+fn outcomes_of_late_writes_are_counted() {
     let mut log = run(2);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
     say(&mut log, 0, 3_500, EventKind::Write);
@@ -463,7 +463,7 @@ fn a_run_is_clean_only_when_each_named_fault_was_played() {
 }
 
 #[test]
-fn whoever_could_not_have_a_lock_is_told_with_the_reason() {
+fn failed_acquisitions_are_reported_with_their_reason() {
     let mut log = run(3);
     log.nodes = ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec();
     hold(&mut log, 0, [0, 10, 20, 3000], 1);

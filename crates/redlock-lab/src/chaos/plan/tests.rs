@@ -7,7 +7,7 @@ const QUARANTINE: &Quarantine = &Quarantine {
 };
 
 #[test]
-fn what_is_left_out_changes_nothing_else() {
+fn excluding_a_fault_leaves_the_rest_of_the_plan_unchanged() {
     let without = Overrides {
         without: vec!["clock-step".into(), "kill".into()],
         ..Overrides::default()
@@ -43,7 +43,7 @@ fn random_faults_leave_a_majority_and_are_many() {
 }
 
 #[test]
-fn nobody_is_hit_twice_at_once_and_all_is_healed_before_the_end() {
+fn faults_on_one_target_never_overlap_and_all_heal_before_the_end() {
     let given = Overrides {
         duration: Some(Duration::from_secs(60)),
         ..Overrides::default()

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_mistake_is_told_with_what_is_wrong_and_where() {
+fn scenario_errors_have_a_cause_and_a_location() {
     let table = [
         ("tempo = 1", "t.toml:3:1: tempo: no such field"),
         ("node = 3", "node: no such field; did you mean nodes?"),

@@ -11,7 +11,7 @@ fn counted(read: &[u64], growth: u64) -> CounterHistory {
 }
 
 #[test]
-fn what_is_wrong_with_the_counter_is_found() {
+fn counter_errors_are_detected() {
     let table: [(&[u64], u64, &[&str]); 5] = [
         (&[0, 1, 2], 3, &[]),
         (

@@ -23,7 +23,7 @@ const PARTLY: &str = "2 of b c ~ > 2 of c d e";
 const LATELY: u64 = 22 + 2 + 6;
 
 #[test]
-fn quorums_of_two_lists_meet_or_not() {
+fn quorum_intersection_of_two_lists_is_computed() {
     for (one, other, expected) in [
         (OLD, OLD, true),
         (OLD, NEW, false),
@@ -48,7 +48,7 @@ fn quorums_of_two_lists_meet_or_not() {
 }
 
 #[test]
-fn a_list_is_the_beginning_of_one_with_more_nodes_met() {
+fn an_incomplete_list_matches_its_more_complete_form() {
     for (list, longer, expected) in [
         ("2 of a b ~", OLD, true),
         (OLD, OLD, false),
@@ -134,7 +134,7 @@ impl Node {
 }
 
 #[test]
-fn a_change_goes_on_when_the_clients_of_the_list_before_are_gone() {
+fn a_change_advances_once_clients_of_the_old_list_are_gone() {
     let node = Node::new().used(OLD, 10);
     assert_eq!(node.votes(), "old both new", "it knows of no change");
     let node = node.told(BOTH).told(OLD);
@@ -154,7 +154,7 @@ fn a_change_goes_on_when_the_clients_of_the_list_before_are_gone() {
 /// The bug: clients of the next list alone had votes, because each quorum of the present one had
 /// one of their nodes, until its clients met the node that had been down.
 #[test]
-fn a_node_that_comes_back_brings_nobody_together_who_is_apart() {
+fn a_returning_node_does_not_admit_clients_with_disjoint_quorums() {
     let votes = |node: &Node, lists: &[&str]| {
         let votes = lists.iter().map(|list| node.bar(list).is_none());
         votes.collect::<Vec<_>>()
@@ -186,7 +186,7 @@ fn a_node_that_comes_back_brings_nobody_together_who_is_apart() {
 
 /// The node may have been wiped, and its record does not show the clients of the list before.
 #[test]
-fn a_change_that_the_node_has_known_for_a_short_time_only_does_not_go_on() {
+fn a_recently_announced_change_does_not_advance() {
     let node = Node::new().told(BOTH).used(BOTH, LATELY);
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun));
     let node = node.told(BOTH);
@@ -194,7 +194,7 @@ fn a_change_that_the_node_has_known_for_a_short_time_only_does_not_go_on() {
 }
 
 #[test]
-fn clients_that_change_to_another_list_hinder_the_change() {
+fn a_competing_change_blocks_a_change() {
     for other in ["2 of c d f", "2 of a b c > 2 of c d f", BACK, "2 of a b ~"] {
         let node = Node::new().told(other).used(BOTH, LATELY);
         let node = node.told(other).told(BOTH);
@@ -233,7 +233,7 @@ fn a_change_back_is_a_change_in_the_other_direction() {
 /// was done, let clients of that list vote as soon as the next change to it began. Together with a
 /// node that was down before, they had a quorum beside clients of the list in use.
 #[test]
-fn nobody_comes_too_early_after_a_change_back_that_nodes_have_missed() {
+fn no_client_votes_early_after_a_change_back_that_nodes_have_missed() {
     let quorum = |are_so: [bool; 3]| are_so.into_iter().filter(|is_so| *is_so).count() >= 2;
     let mut in_use = 0;
     // The node that is down while the change back begins, while it is closed, and while it is done;
@@ -266,7 +266,7 @@ fn nobody_comes_too_early_after_a_change_back_that_nodes_have_missed() {
 /// The bug: a client that was cut off during a change back went on with the former change by what
 /// it had seen before.
 #[test]
-fn a_node_that_we_have_lost_does_not_count_as_closed() {
+fn an_unreachable_node_does_not_count_as_closed() {
     let closed = Node::new().used(BOTH, 40);
     let reading = ClockReading::at(Moment::from_nanos(0), closed.now);
     let mut view = NodeView::new(closed.record, reading, BOTH);
@@ -277,7 +277,7 @@ fn a_node_that_we_have_lost_does_not_count_as_closed() {
 
 /// The bug: a client of the first change that came late removed the second one from the record.
 #[test]
-fn one_change_after_the_other() {
+fn a_late_client_of_an_earlier_change_does_not_remove_the_next_change() {
     let next = "2 of c d e > 2 of e f g";
     let second = Node::new().changed(BOTH).told(next);
     assert_eq!(second.votes(), "both new", "they meet the others");
@@ -292,7 +292,7 @@ fn one_change_after_the_other() {
 /// The bug: the same change began anew for a client that had met fewer nodes, and excluded the
 /// clients of the next list.
 #[test]
-fn a_client_that_has_met_fewer_nodes_does_not_begin_the_change_anew() {
+fn a_client_that_has_seen_fewer_nodes_does_not_restart_the_change() {
     for (node, progress) in [
         (Node::new().used(BOTH, 40), ChangeProgress::Closed),
         (Node::new().changed(BOTH).told(NEW), ChangeProgress::Done),
@@ -306,7 +306,7 @@ fn a_client_that_has_met_fewer_nodes_does_not_begin_the_change_anew() {
 /// The bug: the change began anew when a client of both lists met the node that had been down, and
 /// a client of the old list that had come too late had votes again.
 #[test]
-fn a_client_that_meets_the_last_node_does_not_begin_the_change_anew() {
+fn a_client_that_sees_the_last_node_does_not_restart_the_change() {
     let done = Node::new().changed(PARTLY).told(NEW);
     let late = done.later(450).told(OLD).told(NEW);
     assert_eq!(late.votes(), "both new");
@@ -317,7 +317,7 @@ fn a_client_that_meets_the_last_node_does_not_begin_the_change_anew() {
 
 /// The bug: a change to the list in use that was given up counted as done.
 #[test]
-fn a_late_client_that_has_not_met_all_nodes_ends_no_change_that_was_given_up() {
+fn a_late_client_with_unseen_nodes_does_not_complete_an_abandoned_change() {
     let done = Node::new().changed(BOTH).used(NEW, 150);
     let given_up = done.used("2 of c d e > 2 of d e f", 6).used(NEW, 90);
     let late = given_up.told("2 of a b c > 2 of d e ~").told(BOTH);
@@ -381,7 +381,7 @@ fn a_change_under_another_id_of_a_node_ends_with_the_change_that_follows() {
 
 /// `d` takes the place of `c` long after the change.
 #[test]
-fn a_change_that_is_done_does_not_hinder_that_a_server_is_replaced() {
+fn a_completed_change_does_not_block_a_server_replacement() {
     let done = Node::new().changed(BOTH).later(500);
     for list in ["2 of c d f", "2 of c d ~", "2 of c d f > 2 of f g h"] {
         assert_eq!(done.bar(list), None, "{list}");
@@ -492,7 +492,7 @@ fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
 }
 
 #[test]
-fn a_new_list_is_kept_out_that_is_a_part_of_another_and_would_miss_it() {
+fn a_new_subset_with_a_disjoint_quorum_is_excluded() {
     let five = "3 of a b c d e";
     for (theirs, ours, expected) in [
         (OLD, "1 of a", true),
@@ -518,7 +518,7 @@ fn a_new_list_is_kept_out_that_is_a_part_of_another_and_would_miss_it() {
 
 /// The bug: one mistaken client with a longer list locked the others out for eight days.
 #[test]
-fn a_longer_list_keeps_a_part_out_only_while_it_is_in_use() {
+fn a_list_excludes_its_subset_only_while_in_use() {
     let node = Node::new().told(OLD);
     assert!(is_kept_out("1 of a", &[&node.later(LATELY)]));
     assert!(!is_kept_out("1 of a", &[&node.later(LATELY + 1)]));
@@ -551,7 +551,7 @@ fn a_node_in_quarantine_learns_the_age_of_a_list() {
 }
 
 #[test]
-fn a_change_of_lists_leads_to_a_part() {
+fn a_change_may_shrink_the_list_to_a_subset() {
     // `x` has been replaced by `c` before.
     let three = Node::new().told("2 of a b x").told(OLD);
     let one = three.changed("2 of a b c > 1 of a");
@@ -746,7 +746,7 @@ fn a_second_replacement_does_not_readmit_the_dead_node() {
 }
 
 #[test]
-fn an_earlier_change_that_is_recorded_late_lifts_no_bar() {
+fn an_earlier_change_recorded_late_lifts_no_exclusion() {
     for late in ["2 of a b x > 2 of a b c", "2 of a b c > 2 of a b f"] {
         let mut node = Node::new().changed(BOTH);
         let other = Node::new().later(100).changed(late);

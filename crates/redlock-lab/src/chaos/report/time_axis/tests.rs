@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn what_is_covered_adds_up() {
+fn periods_accumulate_in_columns() {
     let scale = TimeAxis::new(0, 64);
     let mut columns = vec![0.0; 8];
     for (from, until) in [(12, 32), (62, 900), (40, 40)] {
