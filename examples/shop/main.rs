@@ -129,7 +129,7 @@ impl Shop {
             return Ok(());
         }
         for guard in guards {
-            guard.finish().await.map_err(LockError::from)?;
+            guard.finish().await?;
         }
         Ok(())
     }
