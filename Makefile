@@ -79,7 +79,7 @@ crates:
 	test "$$count" -lt $(MAX_CRATES)
 
 pasted:
-	$(CARGO) test --quiet --locked -p redlock-quorum --all-features --test pasted
+	$(CARGO) test --quiet $(TESTED) --test pasted
 
 # A stable rustdoc writes JSON only with RUSTC_BOOTSTRAP, which cargo itself must not have: all would be compiled anew.
 api: ## check that the public API has every released item; RECORD=1 records the current items, for a release
