@@ -188,7 +188,8 @@ fn the_protocol_has_no_shared_state_and_no_io() {
     ];
     for file in sources(&source_dir().join("../crates/redlock-proto/src")) {
         let text = fs::read_to_string(&file).unwrap();
-        let is_test = file.ends_with("tests.rs") || file.iter().any(|name| name == "models");
+        let is_test = file.to_string_lossy().ends_with("tests.rs")
+            || file.iter().any(|name| name == "models");
         for line in code_lines(&text).filter(|_| !is_test) {
             let word = impure.iter().find(|word| line.contains(**word));
             assert_eq!(word, None, "{}: {line}", file.display());
