@@ -38,7 +38,7 @@ async fn renewer_exits_when_its_last_lease_ends_for_any_reason() {
 }
 
 /// The bug: the renewer ran where the first lock was acquired, and ended with that runtime. The
-/// leases of other runtimes were no longer renewed, and nobody learned of their end.
+/// leases of other runtimes then expired, and their holders were not notified.
 #[test]
 fn renewer_outlives_the_runtime_of_the_first_lock() {
     let cluster = servers(3);

@@ -41,7 +41,7 @@ pub(crate) struct Stall {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StallKind {
-    /// Instances ask for a lock that no longer changes hands.
+    /// Instances ask for a lock that does not change hands.
     Blocked,
     /// Holders wait for each other's locks.
     Deadlock,

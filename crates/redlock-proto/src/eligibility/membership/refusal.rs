@@ -84,7 +84,7 @@ impl NodeRecord {
                 (is_later && later.progress == ChangeProgress::Done && goal.is_complete())
                     .then_some((later.first_announced, &change.present, goal))
             });
-        // Times alone must not lift a bar, because a late client can record an old change anew. A
+        // Times alone must not lift a bar, because a late client can record an old change again. A
         // real return to the barred set has removed this change from the record.
         let latest = done
             .max()

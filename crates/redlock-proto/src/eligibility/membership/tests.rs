@@ -760,7 +760,7 @@ fn an_earlier_change_recorded_late_lifts_no_exclusion() {
 }
 
 /// The change is done. A client of the new list has not seen `c` yet, when the last client with
-/// both lists announces the change without `e`, and exits. The bug: that form began anew, no client
+/// both lists announces the change without `e`, and exits. The bug: that form restarted, no client
 /// was left to finish it, and it refused the new list for good.
 #[test]
 fn two_clients_with_different_unseen_nodes_do_not_restart_a_change() {
