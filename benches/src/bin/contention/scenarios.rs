@@ -125,6 +125,10 @@ impl Benchmark {
         let commands = per_section(self.commands()? - before, &sections);
         round_trips.extend(self::round_trips(&redlock).await?);
         self.report_rate(&sections[..measured], median(round_trips), 0.5);
+        Report::note(
+            "hand-over of a single process to itself",
+            &micros(self.uncontended_hand_over().await?),
+        );
         self.report_fairness(&sections[..measured]);
         // Each node gets `SET`, `ZADD`, `ZSCORE` and the release. Five more commands are allowed
         // for the wait queue.
@@ -132,6 +136,15 @@ impl Benchmark {
         self.report
             .figure("commands per section", commands, "", Bound::AtMost(target));
         self.judge(&sections, SETTLED_WITHIN).await
+    }
+
+    /// Measures a release and an acquisition between two sections, without a queue or a second
+    /// process. Unlike [`round_trips`], this includes waking the cores that idle during a section.
+    async fn uncontended_hand_over(&self) -> Result<f64, Error> {
+        let mut worker = WorkerPool::start(1, TTL, &self.cluster.urls()).await?;
+        let sections = worker.sections(SECTIONS).await?;
+        worker.stop().await?;
+        Ok(hand_over(&sections))
     }
 
     async fn run_paused_nodes(&mut self) -> Result<(), Error> {
@@ -275,18 +288,16 @@ impl Benchmark {
     }
 
     fn report_rate(&mut self, sections: &[Section], round_trip: f64, target: f64) {
-        let held = |section: &Section| seconds(section.acquired_at, section.ended_at.unwrap_or(0));
-        let section = sections.iter().map(held).sum::<f64>() / sections.len() as f64;
+        let section = mean_duration(sections);
         let ideal = 1.0 / (section + round_trip);
         let ours = rate(sections);
-        let micros = |seconds: f64| format!("{:.0} us", seconds * 1e6);
         Report::note("section", &micros(section));
         Report::note("quorum round trip", &micros(round_trip));
         Report::note("ideal, sections per second", &format!("{ideal:.0}"));
         Report::note("measured, sections per second", &format!("{ours:.0}"));
         Report::note(
             "hand-over, from the end of a section to the next one",
-            &micros(1.0 / ours - section),
+            &micros(hand_over(sections)),
         );
         self.report.figure(
             "throughput / ideal",
@@ -386,7 +397,8 @@ impl Benchmark {
         Ok(self.commands_of_nodes()?.iter().sum())
     }
 
-    /// Returns the number of commands that clients have sent to each node.
+    /// Returns the number of commands that clients have sent to each node, without the reads of
+    /// the restart guard and the clock guard.
     ///
     /// `INFO` also counts calls made by scripts, so only commands that scripts never call are
     /// summed. Each `SET` is sent with a `ZADD` and a `ZSCORE`, so `set` is listed twice to stand
@@ -408,6 +420,20 @@ async fn round_trips(redlock: &Redlock) -> Result<Vec<f64>, Error> {
         guard.release().await?;
     }
     Ok(times)
+}
+
+fn mean_duration(sections: &[Section]) -> f64 {
+    let held = |section: &Section| seconds(section.acquired_at, section.ended_at.unwrap_or(0));
+    sections.iter().map(held).sum::<f64>() / sections.len() as f64
+}
+
+/// Returns the mean time from the end of a section to the start of the next, in seconds.
+fn hand_over(sections: &[Section]) -> f64 {
+    1.0 / rate(sections) - mean_duration(sections)
+}
+
+fn micros(seconds: f64) -> String {
+    format!("{:.0} us", seconds * 1e6)
 }
 
 fn median(mut times: Vec<f64>) -> f64 {
