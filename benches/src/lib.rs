@@ -55,6 +55,24 @@ pub fn command_calls(nodes: &dyn Nodes, commands: &[&str]) -> Result<Vec<u64>, E
     Ok(of_nodes)
 }
 
+/// Returns the number of commands that all nodes have run, including the calls from scripts.
+///
+/// # Errors
+///
+/// Fails if a node does not reply.
+pub fn node_commands(nodes: &dyn Nodes) -> Result<f64, Error> {
+    let mut total = 0.0;
+    for node in 0..nodes.count() {
+        let reply = nodes.ask(node, &["INFO", "stats"])?;
+        let mut lines = reply.text().unwrap_or_default().lines();
+        let count = lines.find_map(|line| line.strip_prefix("total_commands_processed:"));
+        total += count
+            .ok_or("a node does not count its commands")?
+            .parse::<f64>()?;
+    }
+    Ok(total)
+}
+
 /// Returns the CPU time that each node has used, in microseconds.
 ///
 /// # Errors

@@ -298,7 +298,9 @@ impl Section {
 
     fn batches_per_round(&self, condition: &Condition) -> usize {
         let has_tight_target = match self.name {
-            "tasks" | "replay" => condition.tasks == 1 || condition.tasks == DEFAULT.tasks,
+            "tasks" | "replay" | "kinds" => {
+                condition.tasks == 1 || condition.tasks == DEFAULT.tasks
+            }
             _ => condition.is_one_local_task(),
         };
         if has_tight_target { REPEATS } else { 1 }

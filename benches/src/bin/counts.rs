@@ -22,8 +22,8 @@ use std::fs;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use redlock_bench::Error;
 use redlock_bench::sides::{Locker, Side};
+use redlock_bench::{Error, node_commands};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::{Durability, LocalCluster};
 use serde_json::json;
@@ -102,20 +102,6 @@ fn measure() -> Result<BTreeMap<String, Counts>, Error> {
         sides.insert(side.to_owned(), smallest);
     }
     Ok(sides)
-}
-
-/// Returns the number of commands that all nodes have run, including the calls from scripts.
-fn node_commands(cluster: &LocalCluster) -> Result<f64, Error> {
-    let mut total = 0.0;
-    for node in 0..NODES {
-        let reply = cluster.command(node, &["INFO", "stats"])?;
-        let mut lines = reply.text().unwrap_or_default().lines();
-        let count = lines.find_map(|line| line.strip_prefix("total_commands_processed:"));
-        total += count
-            .ok_or("a node does not count its commands")?
-            .parse::<f64>()?;
-    }
-    Ok(total)
 }
 
 fn allocations(side: &str, urls: &[String]) -> Result<Counts, Error> {

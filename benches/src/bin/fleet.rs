@@ -18,7 +18,7 @@ use futures::future::try_join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client};
 use redlock_bench::verdicts::Report;
-use redlock_bench::{Bound, Error, command_calls, node_cpu_micros};
+use redlock_bench::{Bound, Error, command_calls, node_commands, node_cpu_micros};
 use redlock_quorum::testing::{Data, Durability, LocalCluster};
 use redlock_quorum::{Guard, Redlock};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -169,6 +169,10 @@ fn mean_busy(cluster: &LocalCluster) -> Result<f64, Error> {
     Ok(node_cpu_micros(cluster)?.iter().sum::<f64>() / NODES as f64)
 }
 
+fn mean_commands(cluster: &LocalCluster) -> Result<f64, Error> {
+    Ok(node_commands(cluster)? / NODES as f64)
+}
+
 fn mean_hellos(cluster: &LocalCluster) -> Result<f64, Error> {
     Ok(command_calls(cluster, &["hello"])?.iter().sum::<u64>() as f64 / NODES as f64)
 }
@@ -207,19 +211,17 @@ async fn first_lock(urls: Vec<String>, number: usize) -> Result<Redlock, Error> 
 
 async fn idle(clients: usize, report: &mut Report) -> Result<(), Error> {
     Report::heading(&format!("{clients} idle clients"));
-    let unused = cluster()?;
     let cluster = cluster()?;
     let _connected = spawn_all(clients, |number| first_lock(cluster.urls(), number)).await?;
     sleep(SETTLING).await;
-    let before = mean_busy(&cluster)? - mean_busy(&unused)?;
+    let before = mean_commands(&cluster)?;
     sleep(IDLE).await;
-    let busy = mean_busy(&cluster)? - mean_busy(&unused)? - before;
-    let each = busy / IDLE.as_secs_f64() / clients as f64;
+    let commands = mean_commands(&cluster)? - before;
     report.figure(
-        "node CPU per client and second",
-        each,
-        "us",
-        Bound::AtMost(50.0),
+        "commands per client, node and second",
+        commands / IDLE.as_secs_f64() / clients as f64,
+        "",
+        Bound::AtMost(2.5),
     );
     Ok(())
 }
