@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use redlock_quorum::Setting;
+use redlock_quorum::{Redlock, Setting};
 
 /// The assessment of a setting's current value.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -237,15 +237,20 @@ pub(super) struct QuorumSize {
 /// latency of each measured node.
 pub(super) fn quorum_trade_offs(nodes: usize, mut votes: Vec<Duration>) -> Vec<QuorumSize> {
     votes.sort_unstable();
-    let size = |needed: usize| QuorumSize {
-        needed,
-        may_be_lost: nodes - needed,
-        lock: votes.get(needed - 1).copied(),
-        lock_with_failures: votes.get(nodes - 1).copied(),
-        // Two quorums share at least `2 * needed - nodes` nodes, and one of them must keep the key.
-        may_forget: 2 * needed - nodes - 1,
+    let size = |needed: usize| {
+        // The library knows which sizes are valid, and what each tolerates. Nothing is connected.
+        let placeholders = (0..nodes).map(|node| format!("redis://node-{node}"));
+        let builder = Redlock::builder().nodes(placeholders).quorum(needed);
+        let settings = builder.settings().ok()?;
+        Some(QuorumSize {
+            needed,
+            may_be_lost: settings.tolerated_failures(),
+            lock: votes.get(needed - 1).copied(),
+            lock_with_failures: votes.get(nodes - 1).copied(),
+            may_forget: settings.tolerated_nodes_with_lost_writes(),
+        })
     };
-    (nodes / 2 + 1..=nodes).map(size).collect()
+    (1..=nodes).filter_map(size).collect()
 }
 
 #[cfg(test)]
