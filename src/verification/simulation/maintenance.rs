@@ -6,7 +6,9 @@
 //! 1,000 histories: `SIM_SEEDS=1000 cargo test --profile sim --lib simulation::maintenance`
 
 use std::collections::VecDeque;
+use std::iter;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -19,6 +21,7 @@ use super::clock::{ClientEnv, TrueTime};
 use super::membership::node_urls;
 use super::network::SimulatedNetwork;
 use super::sockets::Sockets;
+use super::summary::THREADS;
 use super::tests::number_from_env;
 use super::{ClockRateSpread, HEALTHY_ROUTE, draw_clock};
 use crate::protocol::maintenance::{
@@ -29,6 +32,8 @@ use crate::{ChangeProgress, Guard, NodeStatus, Redlock, RedlockBuilder};
 
 /// How many histories `make test` runs.
 const SEEDS: u64 = 3;
+/// The number of histories between two progress lines.
+const PROGRESS_INTERVAL: u64 = 100;
 /// How long a job may wait for a free lock. That is far less than any quarantine.
 const AT_ONCE: Duration = Duration::from_millis(500);
 /// How long a step may wait. The manual promises about 30 s.
@@ -47,19 +52,31 @@ const DNS_CACHE: u64 = 30;
 fn documented_maintenance_never_stops_locking() {
     let from = number_from_env("SIM_FROM").unwrap_or(0);
     let seeds = number_from_env("SIM_SEEDS").unwrap_or(SEEDS);
-    let mut failures = 0;
-    for seed in from..from + seeds {
-        let mut random = StdRng::seed_from_u64(seed);
-        let history = draw_history(&mut random);
-        let persistence = *[Persistence::Always, Persistence::EverySec]
-            .choose(&mut random)
-            .unwrap();
-        if let Err(reason) = simulate(&history, persistence, seed) {
-            println!("seed {seed}, {persistence:?}: {reason}");
-            failures += 1;
+    let (next, failures) = (AtomicU64::new(0), AtomicU64::new(0));
+    let work = || {
+        let numbers = iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for number in numbers.take_while(|number| *number < seeds) {
+            if let Err(reason) = simulate_random_history(from + number) {
+                println!("{reason}");
+                failures.fetch_add(1, Ordering::Relaxed);
+            }
+            if (number + 1).is_multiple_of(PROGRESS_INTERVAL) {
+                println!("{} of {seeds} histories", number + 1);
+            }
         }
-    }
-    assert_eq!(failures, 0, "of {seeds} histories");
+    };
+    std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
+    assert_eq!(failures.into_inner(), 0, "of {seeds} histories");
+}
+
+fn simulate_random_history(seed: u64) -> Result<(), String> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let history = draw_history(&mut random);
+    let persistence = *[Persistence::Always, Persistence::EverySec]
+        .choose(&mut random)
+        .unwrap();
+    simulate(&history, persistence, seed)
+        .map_err(|reason| format!("seed {seed}, {persistence:?}: {reason}"))
 }
 
 /// The keys expire while a node is down. If the next node stops before a holder has restored its

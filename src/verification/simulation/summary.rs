@@ -10,7 +10,7 @@ use super::{FaultSelection, RunConfig, run_seed};
 use crate::verification::planted::Fault;
 
 /// The number of worker threads. Each simulates one seed at a time.
-const THREADS: usize = 2;
+pub(super) const THREADS: usize = 2;
 /// A progress line is printed each time this many further seeds have run.
 const PROGRESS_INTERVAL_SEEDS: u64 = 500;
 
