@@ -87,8 +87,11 @@ fault_test() {
 require_programs() {
     [ "$(uname -sm)" = "Linux x86_64" ] || missing "this needs x86_64 Linux, not $(uname -sm)"
     command -v micromamba >/dev/null || missing "micromamba is missing: install it, and put it on the PATH"
-    for one in wine x86_64-w64-mingw32-gcc qemu-aarch64 aarch64-linux-gnu-gcc; do
-        command -v $one >/dev/null || missing "$one is missing. On Debian: apt-get install $DEBIAN_PACKAGES"
+    programs=
+    case $names in *windows*) programs="wine x86_64-w64-mingw32-gcc" ;; esac
+    case $names in *aarch64*) programs="$programs qemu-aarch64 aarch64-linux-gnu-gcc" ;; esac
+    for one in $programs; do
+        command -v "$one" >/dev/null || missing "$one is missing. On Debian: apt-get install $DEBIAN_PACKAGES"
     done
 }
 
