@@ -13,10 +13,7 @@
 //! 4. The client has missed two changes or more, and one after the first has led to a list that
 //!    intersects the retired one. The nodes take that for a rollback.
 //!
-//! Even in the last case, a client must be refused if version 0.1.5 would refuse it.
-//!
-//! One known gap has no exception, so about one history in 10,000 fails: a change of four nodes is
-//! rolled back, a dead node is then replaced, and a subset of the old list is admitted.
+//! Even in cases 2 and 4, a client must be refused if version 0.1.5 would refuse it.
 //!
 //! 10,000 histories: `HISTORIES=10000 cargo test --release -p redlock-proto history_tests`
 
@@ -120,8 +117,9 @@ impl Deployment {
             Step::StartEmpty(server) => {
                 servers.all[*server].flush();
                 servers.start(*server);
-                self.forgotten
-                    .retain(|former| !former.whole.servers.contains(server));
+                for former in &mut self.forgotten {
+                    former.has_lost_data |= former.whole.servers.contains(server);
+                }
             }
             Step::Pause(duration) => self.pause(*duration)?,
             Step::StartService(config) => self.services.push_back(servers.connect(config)),
@@ -236,8 +234,10 @@ impl Servers {
             let is_released_unsafe = process.has_disjoint_quorum(current, |view| {
                 !released_rule::is_retired(&view.announced_membership, &view.record)
             });
-            let is_excused = former.seems_rolled_back && is_released_unsafe;
-            if is_unsafe && !is_excused || is_released_unsafe && former.missed.len() < 2 {
+            let is_excused =
+                is_released_unsafe && (former.has_lost_data || former.seems_rolled_back);
+            let is_released_excused = former.has_lost_data || former.missed.len() >= 2;
+            if is_unsafe && !is_excused || is_released_unsafe && !is_released_excused {
                 return Err(process.describe(&format!("is admitted: {former:?}"), &copy));
             }
         }
@@ -259,6 +259,8 @@ struct Forgotten {
     /// The servers after each change that the client has missed.
     missed: Vec<Vec<usize>>,
     seems_rolled_back: bool,
+    /// Whether a node of `whole` has lost its data.
+    has_lost_data: bool,
 }
 
 impl Forgotten {
@@ -278,6 +280,7 @@ impl Forgotten {
                 whole: whole.clone(),
                 missed: Vec::new(),
                 seems_rolled_back: false,
+                has_lost_data: false,
             })
     }
 

@@ -610,7 +610,7 @@ fn only_a_voter_set_of_the_same_size_and_quorum_names_an_unseen_node() {
     for (former, is_named) in [(OLD, true), ("3 of a b c", false), ("3 of a b c e", false)] {
         let node = Node::of_list(former).told(change);
         let candidates = node.record.candidates_for_unseen(&change.into());
-        assert_eq!(candidates.is_some(), is_named, "{former}");
+        assert_eq!(!candidates.is_empty(), is_named, "{former}");
     }
 }
 
@@ -789,6 +789,29 @@ fn an_incomplete_form_of_a_done_change_does_not_stay() {
         .told("2 of a c ~");
     assert_eq!(node.bar("2 of a c ~"), None);
     assert_eq!(node.bar("1 of a"), Some(MembershipRefusal::Retired));
+}
+
+/// The abandoned list has the newest nodes. Its many candidates would crowd the right ones out of
+/// the record.
+#[test]
+fn only_the_lists_that_share_the_most_ids_name_unseen_nodes() {
+    let change = "2 of a b ~ > 2 of a b f";
+    let node = Node::of_list(OLD).introduced("2 of a d e").told(change);
+    assert_eq!(node.record.candidates_for_unseen(&change.into()), [["c"]]);
+}
+
+/// As in the next test, but the last list intersects the abandoned one, so the record has dropped
+/// the rollback before it looks for the dead node.
+#[test]
+fn the_dead_node_is_found_after_the_record_has_dropped_a_rollback() {
+    let node = Node::of_list("3 of a b c f").changed("3 of a b c f > 3 of a b d f");
+    let node = node
+        .introduced("3 of a b d f")
+        .changed("3 of a b d f > 3 of a b c f")
+        .told("3 of a b c f");
+    let node = node.later(100).changed("3 of a b f ~ > 3 of a b e f");
+    let node = node.later(100).told("2 of a c");
+    assert_eq!(node.bar("2 of a c"), Some(MembershipRefusal::Retired));
 }
 
 /// `d` replaces `c`, that change is rolled back, and then `c` dies and is replaced. The bug: the

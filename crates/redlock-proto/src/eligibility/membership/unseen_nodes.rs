@@ -51,7 +51,7 @@ impl NodeRecord {
                 .map(|(longer, _)| longer.clone())
                 .collect();
             if completions.is_empty() && !change.present.is_complete() {
-                let missing = records().filter_map(|record| record.candidates_for_unseen(change));
+                let missing = records().flat_map(|record| record.candidates_for_unseen(change));
                 completions.extend(missing.flat_map(|ids| change.possible_completions(&ids)));
             }
             (!completions.is_empty()).then(|| (change.clone(), *used, completions))
@@ -60,19 +60,22 @@ impl NodeRecord {
 
     /// Returns the candidate ids for the unseen nodes in the current voter set of `change`.
     ///
-    /// The candidates come from the newest complete voter set that was recorded before the change:
-    /// they are its members that `change` does not mention. There are more candidates than unseen
-    /// nodes if other nodes have got new ids since.
+    /// Each recorded voter set that the current one may be yields a group of candidates: its
+    /// members that `change` does not mention. A group has more ids than there are unseen nodes if
+    /// other nodes have got new ids since.
     ///
-    /// A voter set is dated by when its nodes were first announced as peers, or by the change that
-    /// has led to it if that is later, as after a rollback. Its own
+    /// The current set is among those from before the change that share the most ids with it, and
+    /// is usually the newest of them. A rollback restores an older one, however, so each of them
+    /// counts that clients have announced since, and that no change has retired.
+    ///
+    /// A voter set is dated by when its nodes were first announced as peers. Its own
     /// [`MembershipUsage::first_announced`] is unsuitable, because a client that announces the set
     /// after a pause resets that time.
-    pub(super) fn candidates_for_unseen<'a>(
-        &'a self,
-        change: &Membership,
-    ) -> Option<Vec<&'a String>> {
-        let began = self.memberships.get(change)?.first_announced;
+    pub(super) fn candidates_for_unseen(&self, change: &Membership) -> Vec<Vec<&String>> {
+        let Some(used) = self.memberships.get(change) else {
+            return Vec::new();
+        };
+        let began = used.first_announced;
         let present = &change.present;
         let lists = self.memberships.keys().flat_map(Membership::voter_sets);
         let alike = lists.filter(|list| {
@@ -85,24 +88,29 @@ impl NodeRecord {
                 .filter(|id| !change.contains(id))
                 .collect();
             let met = missing.iter().map(|id| self.peers.get(*id));
-            let newest = met
+            let date = met
                 .map(|met| met.map_or(began, |met| met.first_announced))
                 .max()?;
-            let newest = self
-                .changes_to(list)
-                .filter(|at| *at < began)
-                .fold(newest, u64::max);
-            (newest < began && missing.len() >= present.unseen).then_some((newest, missing))
+            (date < began && missing.len() >= present.unseen).then_some((date, list, missing))
         });
-        earlier.max().map(|(_, missing)| missing)
+        let mut earlier: Vec<_> = earlier.collect();
+        let shared = |list: &VoterSet| list.shared_node_count(present);
+        let ranks = earlier.iter().map(|(date, list, _)| (shared(list), *date));
+        let (most_shared, newest) = ranks.max().unwrap_or_default();
+        earlier.retain(|(_, list, _)| shared(list) == most_shared);
+        earlier
+            .into_iter()
+            .filter(|(date, list, _)| *date == newest || self.may_be_restored(list, newest))
+            .map(|(.., missing)| missing)
+            .collect()
     }
 
-    /// Returns when each closed change to the nodes of `list` began.
-    fn changes_to(&self, list: &VoterSet) -> impl Iterator<Item = u64> {
-        self.memberships.iter().filter_map(|(change, used)| {
-            let leads_to_list = change.next.as_ref()?.members == list.members;
-            (leads_to_list && used.is_closed()).then_some(used.first_announced)
-        })
+    /// Whether clients have announced `list` after `time`, and no closed change starts from it.
+    fn may_be_restored(&self, list: &VoterSet, time: u64) -> bool {
+        let recorded = || self.memberships.iter();
+        recorded().any(|(membership, used)| {
+            time < used.last_announced && membership.voter_sets().any(|set| set == list)
+        }) && !recorded().any(|(change, used)| used.is_closed() && change.present == *list)
     }
 }
 
