@@ -54,12 +54,12 @@ fn run(command: &mut Command) -> (Output, Duration) {
         .unwrap();
     let mut longest_pause = Duration::ZERO;
     for _ in 0..POLLS {
-        let looked = now();
+        let polled = now();
         if child.try_wait().unwrap().is_some() {
             return (child.wait_with_output().unwrap(), longest_pause);
         }
         thread::sleep(POLL_INTERVAL);
-        longest_pause = longest_pause.max(looked.elapsed());
+        longest_pause = longest_pause.max(polled.elapsed());
     }
     child.kill().unwrap();
     let output = child.wait_with_output().unwrap();

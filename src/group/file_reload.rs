@@ -87,18 +87,18 @@ impl<T: Send + 'static> FileReloader<T> {
 fn spawn_read<T: Send + 'static>(
     read: impl Fn() -> Result<T, SettingsError> + Clone + Send + 'static,
 ) -> PendingFileRead<T> {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let there = read.clone();
     // A failed send is ignored: the receiver may be gone before the read finishes.
     let started = thread::Builder::new()
         .name("read-file".to_owned())
-        .spawn(move || tell.send(there()).is_ok());
+        .spawn(move || sender.send(there()).is_ok());
     if started.is_ok() {
-        return told;
+        return receiver;
     }
-    let (tell, told) = oneshot::channel();
-    let _ = tell.send(read());
-    told
+    let (sender, receiver) = oneshot::channel();
+    let _ = sender.send(read());
+    receiver
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use redlock_quorum::testing::Data;
 use redlock_quorum::{Guard, Loss, Released};
 use tracing::{Event, Metadata, Subscriber, span};
 
-use crate::keep_alive::{KEY, TTL, hold, keeper};
+use crate::keep_alive::{KEY, TTL, hold, renewing_client};
 use crate::support::{
     SLACK, eventually, give_back, info, lost, no_keys, node_down, on_one_thread, own_process, run,
     servers, value,
@@ -21,7 +21,7 @@ const WORK: Duration = TTL.saturating_mul(2);
 #[tokio::test]
 async fn all_kinds_of_locks_outlast_synchronous_work_on_the_only_thread() {
     let cluster = servers(5);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let permit = redlock.permit("exports", 2).await.unwrap();
     let leadership = redlock.election("reports").unwrap().campaign().await;
     let guards: [Guard; 5] = [
@@ -50,7 +50,7 @@ async fn all_kinds_of_locks_outlast_synchronous_work_on_the_only_thread() {
 #[tokio::test]
 async fn a_node_that_comes_back_during_synchronous_work_renews_the_lock() {
     let cluster = servers(1);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     run(&cluster, 0, &["SAVE"]);
     cluster.kill(0).unwrap();
@@ -64,7 +64,7 @@ async fn a_node_that_comes_back_during_synchronous_work_renews_the_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_tasks_keep_their_locks_beside_one_that_blocks_its_thread() {
     let cluster = servers(1);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let others = (0..50).map(|i| redlock.lock(format!("other-{i}")));
     let others = futures::future::try_join_all(others).await.unwrap();
     let connections = || info(&cluster, 0, "connected_clients");
@@ -90,7 +90,7 @@ async fn other_tasks_keep_their_locks_beside_one_that_blocks_its_thread() {
 async fn the_keys_of_a_job_that_hangs_end_with_max_hold() {
     let cluster = servers(3);
     let max_hold = TTL * 3 / 2;
-    let lock = keeper(&cluster).await.lock(KEY).max_hold(max_hold);
+    let lock = renewing_client(&cluster).await.lock(KEY).max_hold(max_hold);
     let guard = lock.await.unwrap();
     std::thread::sleep(max_hold + TTL / 6);
     for node in 0..3 {
@@ -103,7 +103,7 @@ async fn the_keys_of_a_job_that_hangs_end_with_max_hold() {
 #[tokio::test]
 async fn a_loss_says_that_the_node_has_too_many_clients() {
     let cluster = servers(1);
-    let guard = hold(&keeper(&cluster).await).await;
+    let guard = hold(&renewing_client(&cluster).await).await;
     run(&cluster, 0, &["CONFIG", "SET", "maxclients", "1"]);
     std::thread::sleep(TTL);
     let loss = guard.check().unwrap_err().to_string();
@@ -184,7 +184,7 @@ fn a_lock_outlasts_work_that_blocks_the_logger() {
     assert!(metrics::set_global_recorder(NeedsOutput).is_ok());
     let cluster = servers(5);
     on_one_thread().block_on(async {
-        let redlock = keeper(&cluster).await;
+        let redlock = renewing_client(&cluster).await;
         let guard = hold(&redlock).await;
         let broken = redlock.lock("broken").await.unwrap();
         for node in 0..5 {

@@ -26,8 +26,8 @@ async fn a_campaign_that_gives_up_says_how_long_it_has_waited() {
     let candidate = redlock.election("job").unwrap().max_wait(wait);
     let candidate = candidate.retry(Retry::fixed(5, wait / 50));
     let error = candidate.campaign().await.unwrap_err();
-    let is_told = matches!(error, LockError::Timeout { max_wait, .. } if max_wait == wait);
-    assert!(is_told, "{error}");
+    let is_timeout = matches!(error, LockError::Timeout { max_wait, .. } if max_wait == wait);
+    assert!(is_timeout, "{error}");
     drop(leader);
 }
 

@@ -115,19 +115,19 @@ async fn observers_use_the_quorum_of_the_locking_clients() {
     cluster.kill(0).unwrap();
     let _held = holder.lock("job").await.unwrap();
     cluster.restart(0, Data::Kept).unwrap();
-    let look = async |urls: &[String], quorum| {
+    let inspect = async |urls: &[String], quorum| {
         let observer = builder_of(urls).only_looks().quorum(quorum);
         let observer = observer.connect().await.unwrap();
         let state = async |name| observer.inspect(name).await.unwrap().state();
         (state("job").await, state("free").await)
     };
-    let (job, free) = look(&urls, 3).await;
+    let (job, free) = inspect(&urls, 3).await;
     assert!(matches!(job, LockState::Held(_)), "{job:?}");
     assert_eq!(free, LockState::NotHeld);
     let unknown = LockState::Unknown;
-    let two = look(&urls[..2], 2).await;
+    let two = inspect(&urls[..2], 2).await;
     assert_eq!(two, (unknown.clone(), LockState::NotHeld));
-    let one = look(&urls[..1], 1).await;
+    let one = inspect(&urls[..1], 1).await;
     assert_eq!(one, (unknown.clone(), unknown));
 }
 

@@ -19,11 +19,13 @@ pub(crate) const KEY: &str = "job";
 pub(crate) const TTL: Duration = Duration::from_secs(6);
 
 /// A client that keeps its leases alive.
-pub(crate) async fn keeper(cluster: &LocalCluster) -> Redlock {
-    keeper_of(cluster.urls()).await
+pub(crate) async fn renewing_client(cluster: &LocalCluster) -> Redlock {
+    renewing_client_of(cluster.urls()).await
 }
 
-pub(crate) async fn keeper_of(nodes: impl IntoIterator<Item = impl Into<NodeOptions>>) -> Redlock {
+pub(crate) async fn renewing_client_of(
+    nodes: impl IntoIterator<Item = impl Into<NodeOptions>>,
+) -> Redlock {
     let builder = builder_of(nodes).ttl(TTL).node_timeout(TTL / 2);
     builder.keep_alive(true).connect().await.unwrap()
 }
@@ -42,7 +44,7 @@ pub(crate) async fn stays_held(guard: &Guard) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
     let cluster = servers(5);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
@@ -78,7 +80,7 @@ async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
 async fn a_lease_survives_on_restored_keys() {
     let cluster = servers(5);
     cluster.kill(0).unwrap();
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     let all_hold_it =
         || (0..5).all(|node| value(&cluster, node, KEY).as_deref() == Some(guard.token()));
@@ -108,7 +110,7 @@ async fn a_lease_survives_on_restored_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn guards_outlive_the_client_that_they_came_from() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     drop(redlock);
     stays_held(&guard).await;
@@ -119,7 +121,7 @@ async fn guards_outlive_the_client_that_they_came_from() {
 #[tokio::test(flavor = "multi_thread")]
 async fn work_under_a_lock_returns_its_value_or_its_own_error() {
     let cluster = servers(3);
-    let mutex = keeper(&cluster).await.mutex(KEY).unwrap();
+    let mutex = renewing_client(&cluster).await.mutex(KEY).unwrap();
     // In a task of its own, because the future is `Send`.
     let another = mutex.clone();
     let spawned = tokio::spawn(async move {
@@ -148,7 +150,7 @@ async fn work_under_a_lock_returns_its_value_or_its_own_error() {
 #[tokio::test(flavor = "multi_thread")]
 async fn short_work_reports_the_loss_of_a_removed_lock() {
     let cluster = servers(3);
-    let mutex = keeper(&cluster).await.mutex(KEY).unwrap();
+    let mutex = renewing_client(&cluster).await.mutex(KEY).unwrap();
     for removed in [1, 3] {
         let ended = mutex
             .run(async |_| {
@@ -168,7 +170,7 @@ async fn short_work_reports_the_loss_of_a_removed_lock() {
 #[tokio::test(flavor = "multi_thread")]
 async fn leave_fails_for_a_removed_lock() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     for at_least in [Duration::ZERO, LONG] {
         let guard = redlock.lock(KEY).await.unwrap();
         for node in 0..3 {
@@ -187,7 +189,7 @@ async fn work_stops_after_a_pause_beyond_the_deadline() {
     let cluster = servers(3);
     // The first step is made before the machine pauses for that long.
     let ttl = TTL / 2;
-    let mutex = keeper(&cluster).await.mutex(KEY).unwrap().ttl(ttl);
+    let mutex = renewing_client(&cluster).await.mutex(KEY).unwrap().ttl(ttl);
     // Otherwise a thread of the library renews the lease.
     let mutex = mutex.keep_alive(false);
     let mut steps = 0;

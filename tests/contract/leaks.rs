@@ -46,7 +46,7 @@ async fn alone() {
     let tasks_at_rest = tasks();
 
     cycles(&redlock, WARM_UP, &mut random).await;
-    eventually(SLACK, "the keeper has ended", || tasks() == tasks_at_rest).await;
+    eventually(SLACK, "the renewer has ended", || tasks() == tasks_at_rest).await;
     let before = resident_bytes();
     cycles(&redlock, CYCLES - WARM_UP, &mut random).await;
 

@@ -13,7 +13,7 @@ use crate::support::{
     node_down, node_up, now, servers, set_user,
 };
 use crate::waiting::{
-    KEY, LOOK_AGAIN, contend, ends_empty, is_called, queue_nodes, queued, waits, waits_for_call,
+    KEY, WAITER_POLL, contend, ends_empty, is_called, queue_nodes, queued, waits, waits_for_call,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,7 +40,7 @@ async fn waiting_survives_a_dead_hung_or_returning_queue_node() {
         waiting.await.unwrap();
         contend(both, 10, Retry::fifo()).await;
         // The waiter finds out at its next check, which then costs one node timeout. Nothing else takes long.
-        let limit = LOOK_AGAIN + NODE_TIMEOUT + SLACK;
+        let limit = WAITER_POLL + NODE_TIMEOUT + SLACK;
         assert!(released.elapsed() < limit, "{fault}");
         match fault {
             "killed" => cluster.restart(node, Data::Kept).unwrap(),
@@ -114,7 +114,7 @@ async fn goes_by_timers(cluster: &LocalCluster, settings: RedlockBuilder, why: &
         let released = now();
         give_back(guard).await;
         waiting.await.unwrap();
-        assert!(released.elapsed() < LOOK_AGAIN + SLACK, "{why}");
+        assert!(released.elapsed() < WAITER_POLL + SLACK, "{why}");
     }
     ends_empty(cluster).await;
 }

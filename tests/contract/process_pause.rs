@@ -9,7 +9,7 @@ use std::time::Duration;
 use redlock_quorum::{Guard, Loss, RunError};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::keep_alive::keeper_of;
+use crate::keep_alive::renewing_client_of;
 use crate::support::{client, give_back, on_one_thread, own_process, runtime, servers, value};
 
 const TEST: &str = "process_pause::a_paused_process_sees_its_loss_immediately_on_resume";
@@ -19,7 +19,7 @@ const NODES: &str = "REDLOCK_TEST_STOPPED_NODES";
 const TAKEN: &str = "REDLOCK_TEST_STOPPED_TAKEN";
 
 const WORKED_UNDER: &str = "worked under";
-const LOOKED_AT: &str = "looked at";
+const CHECKED: &str = "checked";
 const READY: &str = "both are held";
 
 /// The pause between two steps, in which the process is to be stopped.
@@ -51,8 +51,7 @@ fn stop_and_let_go_on() {
     kill_process(Pid::from_child(&process), Signal::STOP).unwrap();
     let runtime = runtime();
     let redlock = runtime.block_on(client(&cluster));
-    let guards =
-        [WORKED_UNDER, LOOKED_AT].map(|name| runtime.block_on(redlock.lock(name)).unwrap());
+    let guards = [WORKED_UNDER, CHECKED].map(|name| runtime.block_on(redlock.lock(name)).unwrap());
     std::fs::write(&taken, "").unwrap();
     kill_process(Pid::from_child(&process), Signal::CONT).unwrap();
     let rest: Vec<String> = lines.collect();
@@ -72,11 +71,11 @@ fn stop_and_let_go_on() {
 fn hold(nodes: &str, taken: &Path) {
     let runtime = on_one_thread();
     runtime.block_on(async {
-        let redlock = keeper_of(nodes.split(',')).await;
-        let guard = redlock.lock(LOOKED_AT).await.unwrap();
+        let redlock = renewing_client_of(nodes.split(',')).await;
+        let guard = redlock.lock(CHECKED).await.unwrap();
         let looker = std::thread::spawn({
             let taken = taken.to_owned();
-            move || look(&guard, &taken)
+            move || check_validity(&guard, &taken)
         });
         let mut steps = 0;
         let ended = redlock
@@ -108,7 +107,7 @@ fn hold(nodes: &str, taken: &Path) {
     });
 }
 
-fn look(guard: &Guard, taken: &Path) {
+fn check_validity(guard: &Guard, taken: &Path) {
     loop {
         // The file is checked first: if it exists, the lease had ended before the next check.
         let taken = taken.exists();

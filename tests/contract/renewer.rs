@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use redlock_quorum::{Loss, NodeFailure, NodeVote};
 
-use crate::keep_alive::{KEY, TTL, hold, keeper, stays_held};
+use crate::keep_alive::{KEY, TTL, hold, renewing_client, stays_held};
 use crate::support::{
     LONG, SLACK, all_up, builder, eventually, everywhere, give_back, lost, now, on_one_thread,
     plant, run, runtime, servers, tasks,
@@ -16,7 +16,7 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread")]
 async fn renewer_exits_when_its_last_lease_ends_for_any_reason() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     all_up(&redlock).await;
     let at_rest = tasks();
     for end in ["released", "dropped", "expired", "denied"] {
@@ -44,7 +44,7 @@ fn renewer_outlives_the_runtime_of_the_first_lock() {
     let cluster = servers(3);
     let home = runtime();
     let guest = runtime();
-    let redlock = home.block_on(keeper(&cluster));
+    let redlock = home.block_on(renewing_client(&cluster));
     let first = guest.block_on(redlock.lock("first")).unwrap();
     let second = home.block_on(redlock.lock("second")).unwrap();
     drop(guest);
@@ -156,7 +156,7 @@ async fn a_loss_found_by_an_extension_is_reported_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_includes_the_node_replies() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     cluster.pause(0).unwrap();
     let no_writes = ["CONFIG", "SET", "min-replicas-to-write", "1"];
@@ -178,7 +178,7 @@ async fn a_loss_includes_the_node_replies() {
 #[tokio::test]
 async fn a_loss_blames_no_node_that_was_not_asked() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     // Otherwise a thread of the library renews the lease.
     let lock = redlock.lock(KEY).ttl(TTL / 8).keep_alive(false);
     let guard = lock.await.unwrap();
@@ -186,7 +186,7 @@ async fn a_loss_blames_no_node_that_was_not_asked() {
     std::thread::sleep(TTL / 8);
     assert!(
         guard.cancellation_token().is_cancelled(),
-        "by the clock, before any timer was looked at"
+        "by the clock, before any timer was polled"
     );
     let loss = lost(&guard).await;
     let Loss::Expired { votes, .. } = &loss else {

@@ -22,8 +22,8 @@ use crate::waiting::{KEY, queued};
 /// The client's runtime, the holder's runtime, and a client that keeps its locks alive.
 fn scene(cluster: &LocalCluster) -> (Runtime, Runtime, Redlock) {
     let home = runtime();
-    let keeper = builder(cluster).keep_alive(true).connect();
-    let redlock = home.block_on(keeper).unwrap();
+    let connecting = builder(cluster).keep_alive(true).connect();
+    let redlock = home.block_on(connecting).unwrap();
     (home, runtime(), redlock)
 }
 
@@ -56,8 +56,8 @@ fn runtime_shutdown_ends_leases_and_notifies_holders() {
     let cluster = servers(3);
     let (home, guest, redlock) = scene(&cluster);
     let watched = hold(&guest, &redlock, "watched");
-    let told = hold(&guest, &redlock, "told");
-    let token = told.cancellation_token();
+    let notified = hold(&guest, &redlock, "notified");
+    let token = notified.cancellation_token();
     let mutex = redlock.mutex("run").unwrap();
     let (begun, begins) = tokio::sync::oneshot::channel();
     let run = guest.spawn(async move {
@@ -79,7 +79,7 @@ fn runtime_shutdown_ends_leases_and_notifies_holders() {
         matches!(ended, Err(RunError::Lost(Loss::RuntimeEnded { .. }))),
         "{ended:?}"
     );
-    assert!(!watched.is_valid() && !told.is_valid());
+    assert!(!watched.is_valid() && !notified.is_valid());
     assert_eq!(redlock.stats().lost.runtime_ended, 3);
     assert_eq!(redlock.stats().leases_held, 0);
 }

@@ -61,7 +61,7 @@ async fn correct_password_connects_and_a_wrong_one_is_reported_masked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_permission_is_named() {
     let cluster = servers(3);
-    for (rules, told_at_connect) in [
+    for (rules, reported_at_connect) in [
         (&["-set"][..], None),
         (&["-script"], Some("'script")),
         (&["resetkeys", "~other:*"], Some("key")),
@@ -80,11 +80,15 @@ async fn a_missing_permission_is_named() {
         let error = no_quorum(try_lock(&redlock, KEY).await);
         is_refused(error.votes().unwrap());
         for node in redlock.nodes() {
-            let told = node.failure().map(ToString::to_string);
-            assert_eq!(told.is_some(), told_at_connect.is_some(), "{rules:?}");
-            let told = told.unwrap_or_default();
-            let missing = told_at_connect.unwrap_or_default();
-            assert!(told.contains(missing), "{rules:?}: {told}");
+            let reported = node.failure().map(ToString::to_string);
+            assert_eq!(
+                reported.is_some(),
+                reported_at_connect.is_some(),
+                "{rules:?}"
+            );
+            let reported = reported.unwrap_or_default();
+            let missing = reported_at_connect.unwrap_or_default();
+            assert!(reported.contains(missing), "{rules:?}: {reported}");
         }
     }
 
@@ -155,7 +159,7 @@ async fn a_replica_has_no_vote() {
     run(&cluster, 1, &["REPLICAOF", "127.0.0.1", &port]);
     let error = no_quorum(try_lock(&redlock, KEY).await);
     // Connections that have noticed the change observe the node again, and find out its role.
-    let told = |failure: &NodeFailure| {
+    let reported = |failure: &NodeFailure| {
         matches!(
             failure,
             NodeFailure::ReadOnly { .. }
@@ -165,7 +169,7 @@ async fn a_replica_has_no_vote() {
     };
     let failures = failures(&error);
     assert!(
-        failures.len() == 2 && failures.into_iter().all(told),
+        failures.len() == 2 && failures.into_iter().all(reported),
         "{error}"
     );
     eventually(SLACK, "it is known for a replica", || {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlock_quorum::testing::{Data, InProcessCluster, LocalCluster};
 use redlock_quorum::{ExtendError, Loss, Redlock, Released};
 
-use crate::keep_alive::{KEY, TTL, hold, keeper};
+use crate::keep_alive::{KEY, TTL, hold, renewing_client};
 use crate::support::{
     LONG, SLACK, builder, client, eventually, failed, give_back, lost, name, no_keys, now, pttl,
     servers, tasks, try_lock,
@@ -15,7 +15,7 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_handle_observes_the_lock_without_holding_it() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     let lease = guard.lease();
     assert_eq!(lease.fencing_token(), guard.fencing_token());
@@ -43,7 +43,7 @@ async fn a_lease_handle_observes_the_lock_without_holding_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_may_cancel_its_token() {
     let cluster = servers(1);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let lock = redlock.lock(KEY).ttl(Duration::from_secs(3));
     let guard = lock.keep_alive(false).await.unwrap();
     guard.cancellation_token().cancel();
@@ -54,7 +54,7 @@ async fn a_holder_may_cancel_its_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_is_free_after_its_leave_time() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     // Keys that are gone before this time were released.
     let lock = || redlock.lock(KEY).ttl(LONG);
     let at_least = TTL / 4;
@@ -105,7 +105,7 @@ async fn leaving_a_permit_does_not_affect_other_permits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_is_ready_with_its_quorum() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     redlock.ready(LONG).await.unwrap();
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
@@ -128,7 +128,7 @@ async fn a_service_is_ready_with_its_quorum() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_is_not_ready_if_a_quorum_does_not_answer() {
     let cluster = servers(3);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     redlock.ready(LONG).await.unwrap();
     for node in [0, 1] {
         cluster.pause(node).unwrap();
@@ -154,7 +154,7 @@ async fn a_client_in_a_static_connects_at_its_first_use() {
 #[tokio::test(flavor = "multi_thread")]
 async fn status_types_are_serializable() {
     let cluster = servers(1);
-    let redlock = keeper(&cluster).await;
+    let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
     let written =
         serde_json::to_value((guard.fencing_token(), redlock.nodes(), redlock.stats())).unwrap();

@@ -20,7 +20,7 @@ use crate::support::{
 
 pub(crate) const KEY: &str = "job";
 /// The interval at which a waiter checks the lock even if it was not notified.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(1);
+pub(crate) const WAITER_POLL: Duration = Duration::from_secs(1);
 
 /// A wait of this length means that a waiter [`by_notification`] was forgotten. Longer than a pause
 /// of the machine.
@@ -135,7 +135,7 @@ async fn many_waiters_cause_no_retry_storm() {
     queued(&cluster, KEY, 1).await;
     let before = asked(&cluster);
     let watched = now();
-    tokio::time::sleep(3 * LOOK_AGAIN).await;
+    tokio::time::sleep(3 * WAITER_POLL).await;
     let asked = asked(&cluster) - before;
     // The head checks at most twice a second. The last commands of its attempt may have arrived late.
     assert!(
@@ -203,8 +203,8 @@ async fn a_free_lock_is_taken_soon_when_the_holder_and_the_next_clients_have_die
     // The waiter has removed them, although the lock is held.
     queued(&cluster, KEY, 1).await;
     everywhere(&cluster, &["DEL", KEY]);
-    let next = timeout(3 * LOOK_AGAIN + SLACK, waiting).await;
-    next.expect("the last one looks").unwrap();
+    let next = timeout(3 * WAITER_POLL + SLACK, waiting).await;
+    next.expect("the last one polls").unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,7 +33,7 @@ impl RedlockBuilder {
         self.apply_variables(prefix, variables.into_iter())
     }
 
-    fn mistakes_told(self) -> Vec<String> {
+    fn error_messages(self) -> Vec<String> {
         let errors = self.settings().unwrap_err();
         errors.iter().map(ToString::to_string).collect()
     }
@@ -173,7 +173,7 @@ fn all_errors_are_reported_together_in_file_order() {
     let text = "nodes = [\"redis://a\", \"redis://b:x\", { url = \"redis://c\", nme = \"c\" }]\n\
                 tll = \"5s\"\n  quorum = \"two\"\nttl = 10\nmax_wait = \"30\"\nmax_clock_skew = \"0s\"\n";
     assert_eq!(
-        toml(text).mistakes_told(),
+        toml(text).error_messages(),
         [
             "r.toml:1:23: nodes: URL number 2: invalid port number; expected redis://[user:password@]host[:port][/db]",
             "r.toml:1:59: nodes.nme: no such setting; did you mean nodes.name?",
@@ -190,12 +190,12 @@ fn all_errors_are_reported_together_in_file_order() {
 fn follow_on_errors_are_suppressed() {
     // The default ttl replaces the wrong one, and the node_timeout is too long for it.
     let wrong_ttl = toml_of("ttl = 60\nmax_ttl = \"2m\"\nnode_timeout = \"20s\"");
-    assert_eq!(wrong_ttl.mistakes_told().len(), 1);
+    assert_eq!(wrong_ttl.error_messages().len(), 1);
     let wrong_node = toml("nodes = [1]\nquorum = 3");
-    assert_eq!(wrong_node.mistakes_told().len(), 1);
+    assert_eq!(wrong_node.error_messages().len(), 1);
     // A conflict with a default is reported at the setting that causes it.
-    let told = "r.toml:2:7: node_timeout: 250ms (the default); must be above zero and below the ttl of 200ms";
-    assert_eq!(toml_of("ttl = \"200ms\"").mistakes_told(), [told]);
+    let message = "r.toml:2:7: node_timeout: 250ms (the default); must be above zero and below the ttl of 200ms";
+    assert_eq!(toml_of("ttl = \"200ms\"").error_messages(), [message]);
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn minor_mistakes_are_tolerated_or_diagnosed() {
         assert_eq!(settings.unwrap().nodes(), 2, "{nodes}");
     }
     let quoted = RedlockBuilder::new().of_environment(["REDLOCK_NODES=\"redis://a,redis://b\""]);
-    let quoted = quoted.mistakes_told().remove(0);
+    let quoted = quoted.error_messages().remove(0);
     let says_why = quoted.contains("must be URLs without surrounding quotes");
     assert!(says_why, "{quoted}");
     // A service in Docker and one under systemd held the same lock, without any warning.
@@ -291,9 +291,9 @@ fn minor_mistakes_are_tolerated_or_diagnosed() {
         let found = prefixed.settings().unwrap().warnings();
         assert_eq!(found.len(), warnings, "{prefix}: {found:?}");
     }
-    let added = toml_of("[retry]\nstrategy = 'fixed'\nttl = '5s'\n").mistakes_told();
-    let told = "r.toml:4:1: retry.ttl: no such setting; did you mean ttl, placed above the [retry] header?";
-    assert_eq!(added[0], told);
+    let added = toml_of("[retry]\nstrategy = 'fixed'\nttl = '5s'\n").error_messages();
+    let message = "r.toml:4:1: retry.ttl: no such setting; did you mean ttl, placed above the [retry] header?";
+    assert_eq!(added[0], message);
 }
 
 /// While the nodes change. The bug: both lists were counted together.
@@ -364,8 +364,8 @@ fn copy_and_paste_artifacts_in_a_file_are_tolerated() {
     // A file without a mistake is not changed.
     let quoted = toml_of("owner = \"a\\\"\u{a0}b\"").settings().unwrap();
     assert_eq!(quoted.shown("owner")[0], "a\"\u{a0}b");
-    let told = "r.toml:1:7: not TOML: a typographic quote; replace it with \"";
-    assert_eq!(toml("ttl = “5s”").mistakes_told(), [told]);
+    let message = "r.toml:1:7: not TOML: a typographic quote; replace it with \"";
+    assert_eq!(toml("ttl = “5s”").error_messages(), [message]);
 
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "nodes = ['redis://a']\nowner = 'ü'\n";
@@ -423,7 +423,7 @@ fn an_unknown_variable_is_an_error_only_if_it_resembles_a_setting() {
         "REDLOCK_ttl=5s",
     ]);
     assert_eq!(
-        alike.mistakes_told(),
+        alike.error_messages(),
         [
             "REDLOCK_KEEP_ALIVES: no such setting; did you mean REDLOCK_KEEP_ALIVE?",
             "REDLOCK_MAXTTL: no such setting; did you mean REDLOCK_MAX_TTL?",
@@ -441,11 +441,11 @@ fn variables_may_have_a_custom_prefix() {
     ];
     let mut builder = toml(NODES).with_prefix("BILLING_LOCK_", given);
     let unknown = builder.errors.pop().unwrap().to_string();
-    let told = "BILLING_LOCK_TTTL: no such setting; did you mean BILLING_LOCK_TTL?";
-    assert_eq!(unknown, told);
+    let message = "BILLING_LOCK_TTTL: no such setting; did you mean BILLING_LOCK_TTL?";
+    assert_eq!(unknown, message);
     let settings = builder.settings().unwrap();
     assert_eq!(settings.shown("ttl"), ["5s", "BILLING_LOCK_TTL"]);
-    let of_all = toml(NODES).environment_with_prefix("").mistakes_told();
-    let told = "prefix of the environment: \"\"; must be non-empty";
-    assert!(of_all[0].starts_with(told), "{of_all:?}");
+    let of_all = toml(NODES).environment_with_prefix("").error_messages();
+    let message = "prefix of the environment: \"\"; must be non-empty";
+    assert!(of_all[0].starts_with(message), "{of_all:?}");
 }

@@ -3,8 +3,8 @@ use super::*;
 /// A thousand waits for one quarantine logged a thousand lines.
 #[test]
 fn only_one_waiter_logs_a_quarantine() {
-    let told = LogLimiter::default();
+    let limiter = LogLimiter::default();
     let at = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
-    let lines = |second| (0..1000).filter(|_| told.should_log(at(second))).count();
+    let lines = |second| (0..1000).filter(|_| limiter.should_log(at(second))).count();
     assert_eq!([0, 59, 60, 119, 120].map(lines), [1, 0, 1, 0, 1]);
 }

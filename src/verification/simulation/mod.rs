@@ -329,10 +329,10 @@ async fn check_invariants_periodically(world: Arc<World>) {
     } = &*world;
     let servers = internet.servers();
     let mut revivals = RevivalOracle::default();
-    for look in 1_u64.. {
+    for round in 1_u64.. {
         tokio::time::sleep(CHECK_INTERVAL).await;
         oracle.check_leases();
-        if look % LEASE_CHECKS_PER_KEY_CHECK != 0 {
+        if round % LEASE_CHECKS_PER_KEY_CHECK != 0 {
             continue;
         }
         let late = internet.take_late_acquire_tokens();

@@ -411,8 +411,8 @@ impl SimServer {
         self.is_running.set(!is_paused);
     }
 
-    pub(super) fn with<T>(&self, look: impl FnOnce(&mut Server) -> T) -> T {
-        look(&mut self.server.lock().unwrap())
+    pub(super) fn with<T>(&self, access: impl FnOnce(&mut Server) -> T) -> T {
+        access(&mut self.server.lock().unwrap())
     }
 
     pub(super) fn keys(&self) -> Vec<String> {

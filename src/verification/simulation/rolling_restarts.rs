@@ -208,9 +208,9 @@ impl Client {
             .await;
             if let Ok(loss) = lost {
                 oracle.with_outcome(|outcome| outcome.add_to_counter("losses", 1));
-                let keepers = self.count_nodes_with_key(&token);
-                let text = format!("{token} has lost {name}, which {keepers} nodes have: {loss}");
-                if keepers > self.internet.address_count() / 2 {
+                let with_key = self.count_nodes_with_key(&token);
+                let text = format!("{token} has lost {name}, which {with_key} nodes have: {loss}");
+                if with_key > self.internet.address_count() / 2 {
                     oracle.report_violation(&text);
                 } else {
                     oracle.log(&text);
@@ -230,7 +230,7 @@ impl Client {
                 .iter()
                 .any(|holder| holder == token)
         };
-        let keepers = servers.filter(|server| LOCK_KEYS.iter().any(|key| has_key(key, server)));
-        keepers.count()
+        let with_key = servers.filter(|server| LOCK_KEYS.iter().any(|key| has_key(key, server)));
+        with_key.count()
     }
 }

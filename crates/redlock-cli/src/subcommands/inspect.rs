@@ -63,7 +63,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     } = args;
     let settings = checked(nodes.builder().only_looks())?;
     let redlock = settings.clone().connect().await;
-    let look = async || {
+    let refresh = async || {
         let mut found = InspectedResource::inspect(&redlock, &key, slots).await?;
         if slots.is_none() && holder_format::is_held(&found.lock) {
             found.slots.clear();
@@ -80,7 +80,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
             nodes,
         })
     };
-    watch.show_once_or_watch(format, look).await
+    watch.show_once_or_watch(format, refresh).await
 }
 
 impl View for InspectView {

@@ -116,12 +116,12 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         output::print(&listed.as_gauges())?;
         return Ok(listed.exit);
     }
-    let look = async || {
+    let refresh = async || {
         let mut listed = find_locks(&redlock, &settings, &prefix).await?;
         listed.nodes = watch.survey_if_watching(&redlock, &settings).await;
         Ok(listed)
     };
-    watch.show_once_or_watch(format, look).await
+    watch.show_once_or_watch(format, refresh).await
 }
 
 /// Finds the locks whose names begin with `prefix`.
@@ -139,12 +139,12 @@ async fn find_locks(
         }
     }
     let left_out = names.len().saturating_sub(INSPECTED_NAMES_MAX);
-    let mut looks = JoinSet::new();
+    let mut inspections = JoinSet::new();
     for name in names.into_iter().take(INSPECTED_NAMES_MAX) {
-        looks.spawn(inspect_name(redlock.clone(), name));
+        inspections.spawn(inspect_name(redlock.clone(), name));
     }
     let mut rows: Vec<Row> = Vec::new();
-    while let Some(found) = looks.join_next().await {
+    while let Some(found) = inspections.join_next().await {
         rows.extend(found.map_err(|error| Failure::Internal(error.to_string()))??);
     }
     rows.sort_unstable_by(|one, other| (&one.name, one.slot).cmp(&(&other.name, other.slot)));

@@ -16,10 +16,10 @@ fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
     scene.run(&format!("{job} sh -c 'exit 4'")).quietly(4);
     let again = format!("{job} touch ran");
     scene.run(&again).quietly(0);
-    let told = scene.type_at(&again, "", 0).replace("\n    ", " ");
+    let message = scene.type_at(&again, "", 0).replace("\n    ", " ");
     let ended = "…\"nightly\" ended at …:… with exit code 4 on web-3, and stays locked until …:…";
     assert_like(
-        &told,
+        &message,
         &format!(
             "{ended} run `redlock break nightly`, and then repeat this command without --hold-at-least…"
         ),
@@ -54,7 +54,7 @@ fn a_run_skipped_because_of_an_earlier_run_is_reported() {
     let left = scene.run("run --hold-at-least=1h repeated -- true");
     left.quietly(0);
     let held = |name| scene.run(&format!("inspect --json {name}")).json(0)["held_ms"].clone();
-    for (name, told) in [
+    for (name, message) in [
         (
             "nightly",
             "…held by web-3, and has been for …nothing was run…terminate it with `redlock break nightly`…max_hold…",
@@ -69,7 +69,7 @@ fn a_run_skipped_because_of_an_earlier_run_is_reported() {
                 "run {CRON} --hold-at-least={hold} {name} -- touch ran"
             ))
         };
-        skipped("1s").tells(0, told);
+        skipped("1s").tells(0, message);
         skipped("1h").quietly(0);
     }
     assert!(!scene.has("ran"));
@@ -103,8 +103,8 @@ fn a_waiting_host_does_not_repeat_a_job_after_its_hold_time() {
     for (hold, waited) in [("4s", "2s"), ("1h", "3s")] {
         let job =
             format!("run --wait=3s --conflict-exit-code=0 --hold-at-least={hold} minutely -- true");
-        let told = scene.type_at(&job, "", 0);
-        assert_like(&told, &format!("…after waiting {waited};…"));
+        let message = scene.type_at(&job, "", 0);
+        assert_like(&message, &format!("…after waiting {waited};…"));
     }
 }
 

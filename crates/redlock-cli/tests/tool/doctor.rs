@@ -267,14 +267,14 @@ fn a_low_open_file_limit_is_reported() {
 #[test]
 fn missing_lock_permissions_are_reported() {
     let scene = Scene::new(3);
-    let told = "is not allowed to acquire locks, so locking was not tested";
+    let message = "is not allowed to acquire locks, so locking was not tested";
     for missing in ["-set", "-zadd"] {
         let nodes = scene.nodes_as("monitor", &format!("~* &* +@all {missing}"));
         let text = examine(&scene, &nodes, 0, &json!({}));
-        assert!(text.contains(told), "{missing}: {text}");
+        assert!(text.contains(message), "{missing}: {text}");
     }
     let text = examine(&scene, "", 0, &json!({}));
-    assert!(!text.contains(told), "{text}");
+    assert!(!text.contains(message), "{text}");
 }
 
 #[test]

@@ -14,8 +14,8 @@ fn undeclared(durability: Durability) -> Scene {
 #[track_caller]
 fn declares(scene: &Scene, code: i32, nodes: [&str; 3], conclusion: &str) {
     let lines = [0, 1, 2].map(|node| format!("{}: {}\n", scene.name(node), nodes[node]));
-    let told = lines.concat() + conclusion;
-    scene.run("init --yes").prints(code, &told);
+    let message = lines.concat() + conclusion;
+    scene.run("init --yes").prints(code, &message);
 }
 
 const NEW: &str = "declared new; its vote counts";

@@ -300,10 +300,10 @@ fn application_data_is_identified_as_such() {
     let scene = Scene::new(3);
     scene.all("HSET k name x");
     let says = "a key of another type under this name";
-    let told = format!("…{says}…");
-    scene.run("run --no-wait k -- true").tells(75, &told);
-    scene.run("inspect k").prints(1, &told);
-    scene.run("break --yes k").prints(1, &told);
+    let message = format!("…{says}…");
+    scene.run("run --no-wait k -- true").tells(75, &message);
+    scene.run("inspect k").prints(1, &message);
+    scene.run("break --yes k").prints(1, &message);
     let candidate = scene.start("elect k -- true");
     candidate.tells(says);
     scene.all("DEL k");

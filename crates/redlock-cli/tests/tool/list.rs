@@ -87,9 +87,9 @@ fn unknown_state_is_not_reported_as_no_locks() {
     let scene = Scene::new(3);
     let holder = hold(&scene, "a", "secret");
     let app = scene.nodes_as("app", "~app:* ~redlock-quorum:* &* +@all");
-    let told = "…this list may be incomplete: …permission missing…this list may be incomplete: the \
+    let message = "…this list may be incomplete: …permission missing…this list may be incomplete: the \
          holders of secret are unknown: …";
-    scene.run(&format!("list {app}")).prints(69, told);
+    scene.run(&format!("list {app}")).prints(69, message);
     // This user's locks are known.
     scene.run(&format!("list {app} app:")).ends(1);
     drop(holder);

@@ -13,8 +13,8 @@ fn the_command_is_ended_when_three_of_five_nodes_die_or_hang() {
         let tool = scene.holder("run --ttl 4s k", "ready");
         (0..3).for_each(|node| fault(&scene.cluster, node).unwrap());
         let names = [0, 1, 2].map(|node| format!("\n  {}: …", scene.name(node)));
-        let told = format!("redlock: the lock on \"k\" was lost…{}", names.concat());
-        tool.finish().tells(74, &told);
+        let message = format!("redlock: the lock on \"k\" was lost…{}", names.concat());
+        tool.finish().tells(74, &message);
         scene.assert_no_keys();
     }
 }

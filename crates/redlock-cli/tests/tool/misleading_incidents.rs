@@ -107,9 +107,9 @@ fn a_redis_cluster_is_reported_as_one_node() {
     eventually("the members tell other ports", || {
         examine().stdout.contains("0 of 4 members")
     });
-    let told =
+    let message =
         "…127.0.0.1:1: unreachable: Connection refused…the addresses that `CLUSTER NODES` lists…";
-    examine().prints(69, told);
+    examine().prints(69, message);
 
     scene.kill(&[0]);
     examine().prints(69, "…a host name that resolves to all members…");

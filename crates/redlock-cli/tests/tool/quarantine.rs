@@ -63,9 +63,9 @@ fn declaring_new_is_not_suggested_for_a_restarted_node() {
     let shown = scene.type_at("init", "n\n", 1);
     let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
     let names = [0, 1, 2].map(|node| scene.name(node)).join(", ");
-    let told =
+    let message =
         format!("…: the quarantine of {names}. Wait until the quarantine is over. …{never}…");
-    assert_like(&shown, &told);
+    assert_like(&shown, &message);
 }
 
 #[test]
@@ -81,13 +81,13 @@ fn a_wait_that_covers_a_quarantine_waits_it_out_and_says_so_once() {
     assert!(!ended.stderr.contains("waiting another"), "{ended:?}");
     // Two of three nodes have new ids, so that the earlier node list may be in use elsewhere.
     let ended = run(&scene, "--wait=20s --allow-other-lists");
-    let told = ended.ends(0).stderr.lines();
-    let told: Vec<_> = told
+    let message = ended.ends(0).stderr.lines();
+    let message: Vec<_> = message
         .filter(|line| !line.contains("warning: other clients use"))
         .collect();
     let waits = "redlock: waiting another … s for nodes in quarantine…it is new or has lost its data…redlock init…";
-    assert_like(&told.join("\n"), waits);
-    assert_eq!(told.len(), 1, "{ended:?}");
+    assert_like(&message.join("\n"), waits);
+    assert_eq!(message.len(), 1, "{ended:?}");
 }
 
 /// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop

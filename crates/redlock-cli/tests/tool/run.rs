@@ -15,12 +15,12 @@ fn no_quorum_exits_with_69_and_names_the_dead_nodes() {
     scene.kill(&[0, 2, 4]);
     let [first, second, third] = [0, 2, 4].map(|node| scene.name(node));
     for wait in ["--no-wait", "--wait=1s"] {
-        let told = format!(
+        let message = format!(
             "…\n  {first}: unreachable…\n  {second}: unreachable…\n  {third}: unreachable…Start the server.…"
         );
         scene
             .run(&format!("run {wait} k -- touch ran"))
-            .tells(69, &told);
+            .tells(69, &message);
     }
     assert!(!scene.has("ran"));
     scene.assert_no_keys();

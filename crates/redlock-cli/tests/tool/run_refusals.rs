@@ -8,14 +8,14 @@ fn the_holder_is_named_and_the_exit_code_is_the_callers_choice() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-1:4711 k", "ready");
     let held = "redlock: \"k\" is held by web-1:4711 for another …";
-    for (options, code, told) in [
+    for (options, code, message) in [
         ("--no-wait", 75, held),
         ("--no-wait --conflict-exit-code=0", 0, ""),
         ("--no-wait --conflict-exit-code=3", 3, held),
         ("--wait=2s", 75, "…renewed after waiting 2s;…"),
     ] {
         let run = format!("run {options} k -- touch ran");
-        scene.run(&run).tells(code, told);
+        scene.run(&run).tells(code, message);
     }
     // An outage is not a conflict.
     scene.kill(&[0, 1]);
@@ -43,7 +43,7 @@ fn application_data_is_reported_even_if_conflicts_exit_with_success() {
 #[test]
 fn a_nested_run_of_the_same_key_does_not_wait_for_itself() {
     let scene = Scene::new(3);
-    let told = "redlock: \"k\" is held by the enclosing `redlock run` (process …would deadlock…";
+    let message = "redlock: \"k\" is held by the enclosing `redlock run` (process …would deadlock…";
     // The same nodes by other names.
     let renamed = scene.nodes(&[0, 1, 2]).replace("127.0.0.1", "localhost");
     for (line, code) in [
@@ -56,7 +56,7 @@ fn a_nested_run_of_the_same_key_does_not_wait_for_itself() {
         (&format!("k -- redlock run {renamed} k"), 75),
     ] {
         let run = format!("run {line} -- touch ran");
-        scene.run(&run).tells(code, told);
+        scene.run(&run).tells(code, message);
     }
     assert!(!scene.has("ran"));
     scene
@@ -90,13 +90,13 @@ fn conflicting_node_lists_are_reported_and_refused() {
             .quietly(0);
     }
     let three = scene.nodes(&[0, 1, 5]);
-    let told = format!(
+    let message = format!(
         "redlock: other clients use these nodes with a different node list…\n  {}\n…database number…--allow-other-lists…",
         scene.name(0)
     );
     scene
         .run(&format!("run {three} k -- touch ran"))
-        .tells(78, &told);
+        .tells(78, &message);
     assert!(!scene.has("ran"));
     scene.assert_no_keys();
     // The bug: the doctor said that locks can be taken.
@@ -116,10 +116,10 @@ fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
     let job = "run --no-wait job -- true";
     let service = scene.holder("run ready", "ready");
     let one = scene.nodes(&[0]);
-    let told = "redlock: other clients use more nodes (2 of 3: …Configure all the nodes…its own database number…";
+    let message = "redlock: other clients use more nodes (2 of 3: …Configure all the nodes…its own database number…";
     for command in ["run", "run --no-wait", "run --allow-other-lists", "elect"] {
         let line = format!("{command} {one} k -- touch ran");
-        scene.run(&line).tells(78, told);
+        scene.run(&line).tells(78, message);
     }
     assert!(!scene.has("ran"));
     scene
@@ -146,15 +146,15 @@ fn members_and_doctor_agree_about_other_node_lists() {
     let scene = Scene::new(4);
     let [ours, theirs] = [scene.nodes(&[0, 1, 2]), scene.nodes(&[0, 1, 3])];
     let judged = |code| {
-        let looks = ["members", "doctor --sample=0s"];
-        let told = looks.map(|look| {
+        let subcommands = ["members", "doctor --sample=0s"];
+        let message = subcommands.map(|subcommand| {
             scene
-                .run(&format!("{look} {ours}"))
+                .run(&format!("{subcommand} {ours}"))
                 .ends(code)
                 .stdout
                 .clone()
         });
-        told.concat()
+        message.concat()
     };
     for options in ["", "--set=quorum=3"] {
         scene

@@ -12,8 +12,8 @@ use crate::support::{Running, Scene};
 pub(crate) fn serve(scene: &Scene, options: &str) -> (Running, String) {
     let tool = scene.start(&format!("serve --listen 127.0.0.1:0 {options}"));
     tool.tells("serves locks at ");
-    let told = tool.stderr();
-    let (_, address) = told.split_once("serves locks at ").unwrap();
+    let message = tool.stderr();
+    let (_, address) = message.split_once("serves locks at ").unwrap();
     let address = address.lines().next().unwrap().to_owned();
     (tool, address)
 }

@@ -91,7 +91,7 @@ fn an_empty_queue_argument_notifies_no_waiter() {
     let released = server.eval(RELEASE_MANY.text(), "quiet loud", arguments);
     assert_eq!(released.int(), Some(1));
     let left = ["quiet", "loud"].map(|lock| server.has_key(&queue(lock)));
-    assert_eq!(left, [true, false], "only the second queue was looked at");
+    assert_eq!(left, [true, false], "only the second queue was checked");
 }
 
 #[test]

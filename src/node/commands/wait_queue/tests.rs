@@ -107,7 +107,7 @@ fn a_release_notifies_the_earliest_waiter() {
     let mut clients = server.subscribe("a b");
     server.lock("me");
     let wait = server.register("b 200");
-    assert!((1..=30_000).contains(&wait), "the TTL is told: {wait}");
+    assert!((1..=30_000).contains(&wait), "the TTL is returned: {wait}");
     assert!(server.register("a 100") > 0);
     assert_eq!(server.queue(), "a, b");
     assert_eq!(server.release("me"), 3, "removed, and called");
@@ -249,7 +249,7 @@ fn release_succeeds_despite_a_broken_or_forbidden_queue() {
     let (server, _clients) = Server::start().with_waiting("a");
     server.run_command("ACL SETUSER default resetchannels -publish -time");
     assert_eq!(server.release("me"), 3);
-    assert_eq!(server.queue(), "called a", "it looks again by itself");
+    assert_eq!(server.queue(), "called a", "it polls again by itself");
     assert!(!server.has_key("job"));
     server.run_command(format!("SET {QUEUE} text"));
     server.lock("me");
@@ -261,7 +261,7 @@ fn first_waiter_keeps_its_turn_without_publish_permission() {
     let (server, _clients) = Server::start().with_waiting("a b");
     server.run_command("ACL SETUSER default -publish");
     assert_eq!(server.release("me"), 3);
-    assert!(server.register("b 2") > 0, "a looks soon");
+    assert!(server.register("b 2") > 0, "a polls soon");
     assert_eq!(server.register("a 1"), 0);
     server.lock("of-a");
     assert_eq!(server.release("of-a"), 3);

@@ -140,8 +140,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         output::print(&prometheus::as_gauges(nodes, findings, *quorum))?;
         return Ok(examined.exit());
     }
-    let look = async || Ok(run_health_check(&settings, sample).await);
-    watch.show_once_or_watch(format, look).await
+    let refresh = async || Ok(run_health_check(&settings, sample).await);
+    watch.show_once_or_watch(format, refresh).await
 }
 
 /// Runs one health check. Each check connects a new client to get fresh data, because a client

@@ -91,8 +91,8 @@ impl OutageDetector {
     fn update(&mut self, availability: QuorumAvailability) -> Option<OutageEvent> {
         match availability {
             QuorumAvailability::Now => {
-                let looks = std::mem::take(&mut self.0);
-                (looks >= CHECKS_FOR_OUTAGE).then_some(OutageEvent::Over)
+                let checks = std::mem::take(&mut self.0);
+                (checks >= CHECKS_FOR_OUTAGE).then_some(OutageEvent::Over)
             }
             QuorumAvailability::Soon => None,
             QuorumAvailability::Never => {

@@ -45,7 +45,7 @@ fn ttl(seconds: u64) -> Ttl {
     Ttl::from_millis(seconds * 1000)
 }
 
-fn look(seconds: u64, run_id: &'static str) -> Observation<'static> {
+fn observation_at(seconds: u64, run_id: &'static str) -> Observation<'static> {
     Observation {
         run_id,
         ..Observation::of_durable(seconds * S)
@@ -53,16 +53,16 @@ fn look(seconds: u64, run_id: &'static str) -> Observation<'static> {
 }
 
 /// The client announces these nodes.
-fn tell(seconds: u64, list: &str) -> Observation<'static> {
+fn announcement(seconds: u64, list: &str) -> Observation<'static> {
     Observation {
         membership: list.into(),
-        ..look(seconds, "r1")
+        ..observation_at(seconds, "r1")
     }
 }
 
 impl NodeRecord {
-    fn then(&self, look: &Observation<'_>) -> Self {
-        Self::after_observation(Some(self), look)
+    fn then(&self, observation: &Observation<'_>) -> Self {
+        Self::after_observation(Some(self), observation)
     }
 
     /// Since when the memory is unbroken, in seconds, and why not for longer.
@@ -77,12 +77,12 @@ impl NodeRecord {
 
 /// A record that was made at 10 s in process "r1" and declared.
 fn declared(durability: Durability) -> NodeRecord {
-    let look = Observation {
+    let observation = Observation {
         is_declared_new: true,
         durability,
-        ..look(10, "r1")
+        ..observation_at(10, "r1")
     };
-    NodeRecord::after_observation(None, &look)
+    NodeRecord::after_observation(None, &observation)
 }
 
 fn durable() -> NodeRecord {
@@ -104,11 +104,11 @@ fn met(id: &str, sequence: u64) -> (String, RecordVersion) {
 fn state_survives_a_restart_only_if_durable_before_and_after() {
     let all = [WEAK, REWRITING, Durability::FULL, REWRITTEN];
     for (old, new) in all.iter().flat_map(|old| all.map(|new| (*old, new))) {
-        let look = Observation {
+        let observation = Observation {
             durability: new,
-            ..look(50, "r2")
+            ..observation_at(50, "r2")
         };
-        let record = declared(old).then(&look);
+        let record = declared(old).then(&observation);
         let is_kept = old.syncs_every_write && !old.is_rewriting && new == Durability::FULL;
         let memory = if is_kept {
             (10, StateLoss::NoRecord)
@@ -122,12 +122,12 @@ fn state_survives_a_restart_only_if_durable_before_and_after() {
 
 #[test]
 fn an_aof_rewrite_preserves_durability_but_does_not_establish_it() {
-    let look = Observation {
+    let observation = Observation {
         durability: REWRITING,
-        ..look(50, "r1")
+        ..observation_at(50, "r1")
     };
     for (before, after) in [(Durability::FULL, true), (WEAK, false), (REWRITING, false)] {
-        let record = declared(before).then(&look);
+        let record = declared(before).then(&observation);
         assert_eq!(record.is_durable, after, "{before:?}");
         assert_eq!(record.intact_since, 10 * S);
     }
@@ -140,16 +140,16 @@ fn a_promotion_is_a_state_loss_but_attaching_a_replica_is_not() {
         (true, "r1", (50, StateLoss::Promoted)),
         (true, "r2", (50, StateLoss::Promoted)),
     ] {
-        let mut look = Observation {
+        let mut observation = Observation {
             replication_id: "q",
             was_replica,
-            ..look(50, run)
+            ..observation_at(50, run)
         };
-        let record = durable().then(&look);
+        let record = durable().then(&observation);
         assert_eq!(record.memory(), memory, "{was_replica} {run}");
         // The same promotion breaks memory only once.
-        look.now = 60 * S;
-        assert_eq!(record.then(&look).memory(), memory);
+        observation.now = 60 * S;
+        assert_eq!(record.then(&observation).memory(), memory);
     }
 }
 
@@ -157,19 +157,22 @@ fn a_promotion_is_a_state_loss_but_attaching_a_replica_is_not() {
 /// the last record versions of its former master.
 #[test]
 fn writes_missing_on_a_promoted_replica_are_not_a_rollback() {
-    let mut look = Observation {
+    let mut observation = Observation {
         replication_id: "q",
         was_replica: true,
-        ..look(50, "r2")
+        ..observation_at(50, "r2")
     };
-    let promoted = durable().then(&look);
-    look.now = 60 * S;
-    look.missing_versions = vec![change("r1", 6)];
-    let told = promoted.then(&look);
+    let promoted = durable().then(&observation);
+    observation.now = 60 * S;
+    observation.missing_versions = vec![change("r1", 6)];
+    let told = promoted.then(&observation);
     assert_eq!(told.memory(), (60, StateLoss::Promoted));
     // Another process of it may have loaded anything.
-    look.run_id = "r3";
-    assert_eq!(promoted.then(&look).state_loss, StateLoss::RolledBack);
+    observation.run_id = "r3";
+    assert_eq!(
+        promoted.then(&observation).state_loss,
+        StateLoss::RolledBack
+    );
 }
 
 #[test]
@@ -177,11 +180,11 @@ fn a_rollback_counts_as_one_state_loss() {
     let old = durable();
     let lacks = change("r2", 6);
     assert!(!old.includes_version(&lacks) && old.includes_version(&old.version()));
-    let look = Observation {
+    let observation = Observation {
         missing_versions: vec![lacks.clone()],
-        ..look(50, "r3")
+        ..observation_at(50, "r3")
     };
-    let record = old.then(&look);
+    let record = old.then(&observation);
     assert_eq!(record.memory(), (50, StateLoss::RolledBack));
     assert!(!record.is_declared_new);
     assert!(record.includes_version(&lacks) && record.includes_version(&old.version()));
@@ -192,11 +195,11 @@ fn a_rollback_counts_as_one_state_loss() {
 
 #[test]
 fn a_copied_record_gets_a_new_node_id() {
-    let look = Observation {
+    let observation = Observation {
         is_copy: true,
-        ..look(50, "r2")
+        ..observation_at(50, "r2")
     };
-    let record = durable().then(&look);
+    let record = durable().then(&observation);
     assert_eq!(record.memory(), (50, StateLoss::NoRecord));
     assert_eq!(record.version(), change("r2", 1));
     assert!(record.id == "n" && !record.is_declared_new);
@@ -204,14 +207,14 @@ fn a_copied_record_gets_a_new_node_id() {
 
 #[test]
 fn recorded_times_are_clamped_after_the_clock_is_set_back() {
-    let mut look = Observation {
+    let mut observation = Observation {
         evicted_keys: 1,
         peers: vec![met("b", 7)],
-        ..tell(50, "2 of n b c")
+        ..announcement(50, "2 of n b c")
     };
-    let old = durable().then(&look);
-    look.now = 5 * S;
-    let record = old.then(&look);
+    let old = durable().then(&observation);
+    observation.now = 5 * S;
+    let record = old.then(&observation);
     assert_eq!(record.intact_since, 5 * S);
     let announced = record.announced_ttls.values().map(|told| told.last);
     let lists = record.memberships.values().map(|list| list.last_announced);
@@ -227,7 +230,7 @@ fn recorded_times_are_clamped_after_the_clock_is_set_back() {
 fn evictions_are_noticed_also_by_another_process() {
     let some = Observation {
         evicted_keys: 5,
-        ..look(20, "r1")
+        ..observation_at(20, "r1")
     };
     let some = durable().then(&some);
     assert_eq!(some.last_eviction, Some(20 * S));
@@ -237,11 +240,15 @@ fn evictions_are_noticed_also_by_another_process() {
         ("r2", 0, 20),
         ("r2", 2, 30),
     ] {
-        let look = Observation {
+        let observation = Observation {
             evicted_keys,
-            ..look(30, run)
+            ..observation_at(30, run)
         };
-        assert_eq!(some.then(&look).last_eviction, Some(last * S), "{run}");
+        assert_eq!(
+            some.then(&observation).last_eviction,
+            Some(last * S),
+            "{run}"
+        );
     }
 }
 
@@ -252,7 +259,7 @@ fn an_announced_max_ttl_is_kept_until_its_leases_have_expired() {
     for (later, is_kept) in [(kept, true), (kept + 1, false)] {
         let shorter = Observation {
             max_ttl: ttl(1),
-            ..look(10 + later, "r1")
+            ..observation_at(10 + later, "r1")
         };
         let announced = durable().then(&shorter).announced_ttls;
         assert_eq!(announced.contains_key(&20_000), is_kept, "{later} s");
@@ -269,7 +276,7 @@ fn an_announced_max_ttl_dates_from_its_oldest_client() {
     for (age, first) in [(4_400, 12 * S - 4_400_000), (2_400, 10 * S)] {
         let older = Observation {
             client_age: Duration::from_millis(age),
-            ..look(12, "r1")
+            ..observation_at(12, "r1")
         };
         assert_eq!(durable().then(&older).announced_ttls[&20_000].first, first);
     }
@@ -282,15 +289,16 @@ fn record_size_is_bounded() {
         let run = format!("r{i}");
         let list = format!("2 of n {i} c");
         let other = format!("b{i}");
-        let look = Observation {
+        let observation = Observation {
             run_id: &run,
             max_ttl: ttl(100 + i),
             peers: vec![met(&other, i), met("c", i)],
-            ..tell(11 + i, &list)
+            ..announcement(11 + i, &list)
         };
-        record = record.then(&look);
+        record = record.then(&observation);
         assert!(
-            record.memberships.contains_key(&look.membership) && record.peers.contains_key(&other)
+            record.memberships.contains_key(&observation.membership)
+                && record.peers.contains_key(&other)
         );
     }
     let lengths = [
@@ -308,15 +316,15 @@ fn record_size_is_bounded() {
 #[test]
 fn a_list_announced_after_a_gap_starts_a_new_usage_period() {
     let first = |record: &NodeRecord, seconds| {
-        let told = record.then(&tell(seconds, "2 of n b c"));
+        let told = record.then(&announcement(seconds, "2 of n b c"));
         told.list("2 of n b c").first_announced / S
     };
-    let begun = durable().then(&tell(20, "2 of n b c"));
+    let begun = durable().then(&announcement(20, "2 of n b c"));
     assert_eq!(first(&begun, 42), 20, "a gap of 22 s");
     assert_eq!(first(&begun, 43), 43, "a longer one");
     let shorter = Observation {
         max_ttl: ttl(2),
-        ..look(21, "r1")
+        ..observation_at(21, "r1")
     };
     // The quarantine of the shortest lease is over.
     assert_eq!(first(&begun.then(&shorter), 25), 25);
@@ -326,7 +334,7 @@ fn a_list_announced_after_a_gap_starts_a_new_usage_period() {
 fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
     let lists = [(20, "2 of n b ~"), (21, "2 of n d ~"), (22, "2 of n b c")];
     let told = lists.into_iter().fold(durable(), |old, (seconds, list)| {
-        old.then(&tell(seconds, list))
+        old.then(&announcement(seconds, list))
     });
     let left = told.memberships.keys().map(ToString::to_string);
     assert_eq!(left.collect::<Vec<_>>(), ["2 of n b c", "2 of n d ~"]);
@@ -338,10 +346,10 @@ fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
 /// 3,000 clients lost locks in that load.
 #[test]
 fn clients_leaving_a_list_in_sequence_cause_one_write() {
-    let stay = tell(20, "2 of n b c");
+    let stay = announcement(20, "2 of n b c");
     let leave = Observation {
         previous_membership: stay.membership.clone(),
-        ..tell(20, "2 of n b d")
+        ..announcement(20, "2 of n b d")
     };
     let left = durable().then(&stay).then(&leave);
     assert_eq!(left.then(&stay), left);
@@ -350,16 +358,16 @@ fn clients_leaving_a_list_in_sequence_cause_one_write() {
 
 #[test]
 fn a_list_stays_marked_as_left_until_it_is_used_again() {
-    let old = durable().then(&tell(20, "2 of n b c"));
+    let old = durable().then(&announcement(20, "2 of n b c"));
     let change = Observation {
         previous_membership: "2 of n b c".into(),
-        ..tell(21, "2 of n b d")
+        ..announcement(21, "2 of n b d")
     };
     let left = old.then(&change);
     assert!(
         left.list("2 of n b c").was_left_by_client && !left.list("2 of n b d").was_left_by_client
     );
-    let again = left.then(&tell(22, "2 of n b c"));
+    let again = left.then(&announcement(22, "2 of n b c"));
     assert!(!again.list("2 of n b c").was_left_by_client);
     // This is the same client, after one of its nodes got a new id. Otherwise a client that had
     // started with other nodes in the meantime would count as the earlier one.
@@ -378,7 +386,7 @@ fn a_monitoring_client_records_only_node_facts() {
     let job = Observation {
         peers: vec![met("b", 3)],
         clock_offsets: vec![("b".to_owned(), clock)],
-        ..tell(10, "2 of b c n")
+        ..announcement(10, "2 of b c n")
     };
     let old = NodeRecord::after_observation(None, &job);
     let mut looks = Observation {
@@ -387,7 +395,7 @@ fn a_monitoring_client_records_only_node_facts() {
         previous_membership: "2 of b c n".into(),
         peers: vec![met("x", 3)],
         clock_offsets: vec![("x".to_owned(), clock)],
-        ..tell(20, "1 of n")
+        ..announcement(20, "1 of n")
     };
     assert_eq!(old.then(&looks), old);
 
@@ -417,7 +425,7 @@ fn a_monitoring_client_records_only_node_facts() {
 fn unchanged_observation_skips_record_write() {
     let again = |seconds, sequence| Observation {
         peers: vec![met("b", sequence)],
-        ..tell(seconds, "2 of n b c")
+        ..announcement(seconds, "2 of n b c")
     };
     let record = NodeRecord::after_observation(None, &again(20, 7));
     assert_eq!(record.then(&again(21, 7)), record);
@@ -437,13 +445,13 @@ proptest::proptest! {
             let run = ["r1", "r2", "r3"][run];
             let durability = [Durability::FULL, WEAK, REWRITING, REWRITTEN][kind];
             let replication_id = if kind == 0 { "p" } else { "q" };
-            let look = Observation { was_replica, replication_id, durability, ..look(now, run) };
-            let record = NodeRecord::after_observation(old.as_ref(), &look);
-            proptest::prop_assert!(record.intact_since <= look.now && record.created_at <= record.intact_since);
+            let observation = Observation { was_replica, replication_id, durability, ..observation_at(now, run) };
+            let record = NodeRecord::after_observation(old.as_ref(), &observation);
+            proptest::prop_assert!(record.intact_since <= observation.now && record.created_at <= record.intact_since);
             if let Some(old) = &old {
-                proptest::prop_assert!(record.intact_since == old.intact_since || record.intact_since == look.now);
+                proptest::prop_assert!(record.intact_since == old.intact_since || record.intact_since == observation.now);
                 let is_kept = old.run == run || old.is_durable && durability == Durability::FULL;
-                proptest::prop_assert!(is_kept || record.intact_since == look.now);
+                proptest::prop_assert!(is_kept || record.intact_since == observation.now);
             }
             old = Some(record);
         }
@@ -457,11 +465,11 @@ fn longest_retention_applies_while_its_client_may_be_active() {
     for (seconds, retention, longest) in
         [(10, 100, 100), (12, 50, 100), (14, 100, 100), (60, 50, 50)]
     {
-        let look = Observation {
+        let observation = Observation {
             retention,
-            ..look(seconds, "r1")
+            ..observation_at(seconds, "r1")
         };
-        record = record.then(&look);
+        record = record.then(&observation);
         let (kept, _) = record.retention.unwrap();
         assert_eq!(kept, longest, "at {seconds} s");
     }
@@ -474,13 +482,13 @@ fn an_unused_server_is_intact_since_its_start() {
     let mut unused = Observation {
         unused_for: Some(Duration::from_secs(5)),
         durability: WEAK,
-        ..look(50, "r2")
+        ..observation_at(50, "r2")
     };
     let made = NodeRecord::after_observation(None, &unused);
     assert_eq!(made.unused_since, Some(45 * S));
     let loaded = declared(WEAK).then(&unused);
     assert_eq!(loaded.unused_since, Some(45 * S), "from a snapshot");
-    let flushed = NodeRecord::after_observation(None, &look(60, "r2"));
+    let flushed = NodeRecord::after_observation(None, &observation_at(60, "r2"));
     assert_eq!(flushed.unused_since, None, "while it ran");
     unused.durability = Durability::FULL;
     let kept = durable().then(&unused);
@@ -493,7 +501,7 @@ fn a_new_record_notes_earlier_evictions() {
     for (evicted_keys, last_eviction) in [(0, None), (1, Some(10 * S))] {
         let first = Observation {
             evicted_keys,
-            ..look(10, "r1")
+            ..observation_at(10, "r1")
         };
         let record = NodeRecord::after_observation(None, &first);
         assert_eq!(record.last_eviction, last_eviction);
@@ -503,7 +511,7 @@ fn a_new_record_notes_earlier_evictions() {
 /// A lower version would look like a rollback to the node's peers.
 #[test]
 fn forgetting_announcements_advances_the_record_version() {
-    let record = durable().then(&tell(20, "2 of n b c"));
+    let record = durable().then(&announcement(20, "2 of n b c"));
     let forgotten = record.without_announcements();
     assert!(forgotten.memberships.is_empty() && forgotten.announced_ttls.is_empty());
     assert_eq!(forgotten.memory(), record.memory());

@@ -150,13 +150,13 @@ fn longest_ttl_on_any_node_applies_unless_announced_after_the_state_loss() {
 #[test]
 fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
     for announced in [BTreeMap::new(), BTreeMap::from([(20_000, told(93, 100))])] {
-        let looked_at = until(|known| {
+        let observed_at = until(|known| {
             known[0] = node("a", 90);
             for known in known {
                 known.record_mut().announced_ttls.clone_from(&announced);
             }
         });
-        assert_eq!(looked_at, Some(114), "{announced:?}");
+        assert_eq!(observed_at, Some(114), "{announced:?}");
     }
 }
 

@@ -98,7 +98,7 @@ const SCENARIOS: [Scenario; 7] = [
     ("clocks, one steps while all race", jump_with_fast_clocks),
     ("clocks, one steps before a client comes", one_late_client),
     (
-        "clocks, one steps as another client looks",
+        "clocks, one steps as another client observes",
         late_client_after_observed_jump,
     ),
     ("clocks, two connections", two_connections),

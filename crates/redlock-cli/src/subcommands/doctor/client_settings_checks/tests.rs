@@ -6,7 +6,7 @@ use crate::node_report::Measurements;
 /// Checks the findings for three voting nodes with default settings. `expected` has a part of each
 /// finding.
 #[track_caller]
-fn assert_told(measured: [Measurements; 3], expected: &[&str]) {
+fn assert_findings(measured: [Measurements; 3], expected: &[&str]) {
     let node = |(name, measured): (&str, Measurements)| SurveyedNode {
         name: name.to_owned(),
         pace: VoteTimeliness::of(&measured.votes, Duration::from_millis(250)),
@@ -26,8 +26,8 @@ fn assert_told(measured: [Measurements; 3], expected: &[&str]) {
             what,
             advice,
         } = finding;
-        let told = format!("{severity:?} {}: {what}. {advice}", nodes.concat());
-        assert!(told.contains(expected), "{told}");
+        let message = format!("{severity:?} {}: {what}. {advice}", nodes.concat());
+        assert!(message.contains(expected), "{message}");
     }
 }
 
@@ -57,11 +57,11 @@ fn round_trips_are_checked_against_node_timeout_and_ttl() {
             p99: Duration::from_millis(millis),
             ..Measurements::default()
         });
-        assert_told(measured, expected);
+        assert_findings(measured, expected);
     }
     let mut measured = <[Measurements; 3]>::default();
     measured[0].votes = vec![Duration::from_millis(400)];
-    assert_told(
+    assert_findings(
         measured,
         &["Alternatively, set node_timeout to 3s or more."],
     );
@@ -82,16 +82,16 @@ fn an_even_node_count_or_a_single_node_gets_a_note() {
 
 #[test]
 fn a_clock_that_runs_faster_than_the_drift_allows_is_a_problem() {
-    let told = "its clock rate differs from this machine's by -2.0 %, but clock_drift_factor allows only \
+    let message = "its clock rate differs from this machine's by -2.0 %, but clock_drift_factor allows only \
          1 %";
     // The first rate is not certain, and may be within the bound.
-    let table: [(f64, &[&str]); 2] = [(10_400.0, &[]), (-19_994.0, &[told])];
+    let table: [(f64, &[&str]); 2] = [(10_400.0, &[]), (-19_994.0, &[message])];
     for (ppm, expected) in table {
         let mut rate = ClockRate::default();
         rate.ppm = ppm;
         rate.uncertainty_ppm = 500.0;
         let mut measured = <[Measurements; 3]>::default();
         measured[0].clock_rate = Some(rate);
-        assert_told(measured, expected);
+        assert_findings(measured, expected);
     }
 }

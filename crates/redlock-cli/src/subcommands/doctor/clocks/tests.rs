@@ -75,8 +75,8 @@ fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
         assert_eq!(findings.len(), expected.len(), "{findings:#?}");
         for (finding, expected) in findings.iter().zip(expected) {
             let nodes = finding.nodes.concat();
-            let told = format!("{nodes}: {}. {}", finding.what, finding.advice);
-            assert!(told.contains(expected), "{told}");
+            let message = format!("{nodes}: {}. {}", finding.what, finding.advice);
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

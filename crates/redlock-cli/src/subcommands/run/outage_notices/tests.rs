@@ -5,15 +5,15 @@ use super::*;
 #[test]
 fn an_outage_ends_when_nodes_vote_again() {
     let mut outage = OutageDetector::default();
-    let mut looks =
+    let mut check =
         |outlook, times| -> Vec<_> { (0..times).filter_map(|_| outage.update(outlook)).collect() };
-    assert_eq!(looks(QuorumAvailability::Never, 4), []);
-    assert_eq!(looks(QuorumAvailability::Now, 1), [], "a restart");
-    assert_eq!(looks(QuorumAvailability::Never, 9), [OutageEvent::Begun]);
-    assert_eq!(looks(QuorumAvailability::Soon, 26), []);
-    assert_eq!(looks(QuorumAvailability::Now, 9), [OutageEvent::Over]);
+    assert_eq!(check(QuorumAvailability::Never, 4), []);
+    assert_eq!(check(QuorumAvailability::Now, 1), [], "a restart");
+    assert_eq!(check(QuorumAvailability::Never, 9), [OutageEvent::Begun]);
+    assert_eq!(check(QuorumAvailability::Soon, 26), []);
+    assert_eq!(check(QuorumAvailability::Now, 9), [OutageEvent::Over]);
     assert_eq!(
-        looks(QuorumAvailability::Soon, 26),
+        check(QuorumAvailability::Soon, 26),
         [],
         "it was told by the library"
     );

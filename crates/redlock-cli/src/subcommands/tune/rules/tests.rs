@@ -149,7 +149,7 @@ fn a_quorum_survives_a_failure_where_it_can() {
             "{in_use} of {nodes}"
         );
     }
-    let told: Vec<_> = quorum_trade_offs(5, [80, 1, 20, 1, 30].map(ms).to_vec())
+    let sizes: Vec<_> = quorum_trade_offs(5, [80, 1, 20, 1, 30].map(ms).to_vec())
         .into_iter()
         .map(|size| {
             (
@@ -167,7 +167,7 @@ fn a_quorum_survives_a_failure_where_it_can() {
         (4, 1, Some(ms(30)), slowest, 2),
         (5, 0, slowest, slowest, 4),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(sizes, expected);
     let [one] = quorum_trade_offs(1, Vec::new())[..] else {
         panic!()
     };
