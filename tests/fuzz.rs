@@ -71,7 +71,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn arbitrary_settings_bytes_are_handled(data in vec(any::<u8>(), 0..400)) {
+    fn arbitrary_settings_bytes_cause_no_panic(data in vec(any::<u8>(), 0..400)) {
         check(settings::run, &data);
     }
 }
@@ -85,7 +85,7 @@ proptest! {
     /// command: a number or an empty list counted as a grant of `SET`, too. One in some thousand
     /// cases finds it.
     #[test]
-    fn arbitrary_reply_bytes_are_handled(data in vec(prop_oneof![9 => Just(0_u8), 1 => any::<u8>()], 0..1000)) {
+    fn arbitrary_reply_bytes_cause_no_panic(data in vec(prop_oneof![9 => Just(0_u8), 1 => any::<u8>()], 0..1000)) {
         check(replies::run, &data);
     }
 }

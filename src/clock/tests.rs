@@ -20,12 +20,12 @@ async fn goes_off_at_the_moment_asked_for_last(timer: &mut dyn Timer) {
 }
 
 #[tokio::test]
-async fn the_machines_timer_is_never_early() {
+async fn the_system_timer_fires_at_its_most_recently_set_deadline() {
     goes_off_at_the_moment_asked_for_last(&mut *SystemEnv.timer()).await;
 }
 
 #[tokio::test]
-async fn a_sleeper_is_never_early() {
+async fn the_tokio_timer_fires_at_its_most_recently_set_deadline() {
     goes_off_at_the_moment_asked_for_last(&mut TokioTimer::new(Arc::new(SystemEnv))).await;
 }
 

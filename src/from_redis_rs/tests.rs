@@ -73,7 +73,7 @@ fn tls_address(insecure: bool) -> ConnectionAddr {
 }
 
 #[test]
-fn tls_stays_on() {
+fn a_tls_address_converts_to_a_rediss_url() {
     let info = tls_address(false).into_connection_info().unwrap();
     assert_eq!(to_url(&info).unwrap(), "rediss://h:6380/0?");
 }

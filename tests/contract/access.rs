@@ -176,7 +176,7 @@ fn field(entry: &Reply, name: &str) -> String {
 /// The rule is minimal: a permission that no command of this test uses is superfluous. A command that is
 /// added to the rule needs a use here.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_permission_is_used() {
+async fn every_command_that_the_acl_rule_grants_is_used() {
     let gate = Gate::new(Access::Guarded, Servers::Masters);
     let cluster = gate.start(1);
     let fence = |score: &str, name: &str| {

@@ -100,7 +100,7 @@ async fn leader_reports_its_identity_and_start_time() {
 }
 
 #[tokio::test]
-async fn without_fencing_tokens_there_are_no_terms() {
+async fn an_election_is_refused_if_fencing_is_off() {
     let tokenless = default_builder().fencing(Fencing::Off);
     let redlock = InProcessCluster::new().connect_with(tokenless).await;
     let refused = redlock.unwrap().election("job");

@@ -256,7 +256,7 @@ async fn queue_survives_a_long_hold() {
 /// The bug: only the first waiter of a process asked for a permit, and the next one began after it. At a round
 /// trip of 20 ms, 3 of 32 permits were in use.
 #[tokio::test(start_paused = true)]
-async fn the_permits_of_one_process_are_all_in_use() {
+async fn waiters_of_one_process_keep_semaphore_utilization_above_75_percent() {
     const PERMITS: usize = 32;
     let cluster = InProcessCluster::new();
     cluster.delay(Duration::from_millis(20));

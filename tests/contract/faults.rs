@@ -174,7 +174,7 @@ async fn a_release_without_a_quorum_fails_and_keeps_retrying() {
 /// rslock: with one stopped node of three `lock` hangs. redsync: `extend` and `unlock` hang. RedLock.net and
 /// madelson: a disconnected node slows everything.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hung_node_slows_nothing() {
+async fn one_hung_node_does_not_delay_acquire_extend_or_release() {
     let cluster = servers(3);
     // An attempt that waits for the hung node takes this long.
     let patient = builder(&cluster).node_timeout(Duration::from_secs(20));

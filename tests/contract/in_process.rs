@@ -63,7 +63,7 @@ async fn delayed_replies_arrive_concurrently() {
 
 /// `advance` would jump over the renewals, as the documentation says.
 #[tokio::test(start_paused = true)]
-async fn a_test_that_sleeps_keeps_its_locks() {
+async fn in_paused_time_a_lock_survives_sleep_but_expires_on_advance() {
     let redlock = InProcessCluster::new().connect().await;
     let guard = redlock.lock(KEY).await.unwrap();
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -88,7 +88,7 @@ fn tests_can_construct_errors() {
 /// seconds.
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "tokio's time, which is paused")]
-async fn nobody_waits_after_a_shutdown() {
+async fn lock_fails_immediately_after_shutdown() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     cluster.take(KEY);

@@ -45,7 +45,7 @@ async fn clients_of_one_address_with_two_masters_get_no_lock() {
 /// A smoke test reaches each master by its own address, and then clients come through a balancer. The
 /// bug: they relied on the probes of the other addresses, and each held the lock on its master.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_of_one_address_says_nothing_about_another() {
+async fn a_load_balancer_is_detected_even_if_its_masters_were_probed_directly() {
     let nodes = servers(2);
     for node in 0..2 {
         let smoke_test = client_of([nodes.url(node)]).await;

@@ -51,7 +51,7 @@ async fn client(cluster: &LocalCluster, lists: Lists) -> Redlock {
 /// The bug: clients of both lists waited on any of the five nodes, where releases by clients of the old list
 /// notify nobody.
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_of_the_old_list_and_of_both_wait_in_one_queue() {
+async fn a_release_reaches_waiters_on_old_and_transitional_node_lists() {
     let cluster = servers(5);
     let holder = client(&cluster, Lists::Old).await;
     let old = client(&cluster, Lists::Old).await;

@@ -187,7 +187,7 @@ async fn an_aborted_handshake_causes_no_quarantine() {
 /// All services start at once. The bugs: each client loaded all scripts, and opened two more connections to see whether the
 /// address leads to several masters.
 #[tokio::test(flavor = "multi_thread")]
-async fn few_of_many_clients_repeat_shared_startup_work() {
+async fn each_later_client_sends_only_one_hello_and_one_script_load() {
     const CLIENTS: u64 = 50;
     let cluster = servers(1);
     drop(client(&cluster).await);

@@ -139,7 +139,7 @@ fn a_client_can_be_queried_long_after_runtime_shutdown() {
 /// The bug: no node had a failure, and every lock failed with "no quorum" because of broken pipes, after
 /// `max_wait`.
 #[test]
-fn a_client_whose_runtime_has_ended_says_so() {
+fn a_client_reports_runtime_ended_after_its_runtime_is_dropped() {
     let cluster = servers(3);
     let (home, guest, redlock) = scene(&cluster);
     let [released, extended, dropped] = ["1", "2", "3"].map(|name| hold(&guest, &redlock, name));

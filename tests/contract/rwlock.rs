@@ -162,7 +162,7 @@ async fn key_expires_with_the_last_remaining_reader() {
 
 /// The rule of docs/nodes.md suffices, and an inspection shows the readers.
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_need_no_more_permissions() {
+async fn read_locks_work_with_the_acl_permissions_of_a_mutex() {
     let world = Topology::mutex().start().await;
     let writer = lock(&world.redlock).write().await.unwrap();
     let waiting = tokio::spawn(world.other.lock_shared("job"));

@@ -25,7 +25,7 @@ fn semaphore(client: &Redlock, permits: usize) -> Semaphore {
 /// instance with a different permit count than the holders got an error each time, and never a
 /// permit.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_number_of_permits_may_change_while_clients_are_at_work() {
+async fn clients_with_different_permit_counts_never_exceed_the_larger_count() {
     const EACH: usize = 40;
     let cluster = servers(NODES);
     let clients = [client(&cluster).await, client(&cluster).await];

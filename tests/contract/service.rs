@@ -41,7 +41,7 @@ async fn a_lease_handle_observes_the_lock_without_holding_it() {
 /// The bug: after a holder had cancelled its token, to end its own tasks, it was not notified of
 /// the deadline.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_may_cancel_its_token() {
+async fn cancelling_a_cancellation_token_does_not_affect_the_guard() {
     let cluster = servers(1);
     let redlock = renewing_client(&cluster).await;
     let lock = redlock.lock(KEY).ttl(Duration::from_secs(3));
@@ -52,7 +52,7 @@ async fn a_holder_may_cancel_its_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_free_after_its_leave_time() {
+async fn leave_keeps_the_lock_for_the_given_time_then_frees_it() {
     let cluster = servers(3);
     let redlock = renewing_client(&cluster).await;
     // Keys that are gone before this time were released.

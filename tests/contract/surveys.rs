@@ -9,7 +9,7 @@ use crate::support::{client_of, now, servers};
 /// The bug: a survey waited for each of its sixty answers before it asked again, five seconds from 80 ms
 /// away.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_distant_node_is_asked_again_before_it_has_answered() {
+async fn a_survey_of_a_high_latency_node_overlaps_its_requests() {
     let linked = Linked::new(servers(1), 1).unwrap();
     let redlock = client_of(linked.urls(0)).await;
     let latency = Duration::from_millis(60);

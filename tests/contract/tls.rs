@@ -109,7 +109,7 @@ async fn each_node_may_have_a_ca_and_a_name_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_failure_has_a_reason_of_its_own() {
+async fn each_tls_failure_is_reported_with_its_specific_cause() {
     let authority = Authority::new("ours");
     let stranger = Authority::new("theirs");
     let impostor = Authority::new("ours");

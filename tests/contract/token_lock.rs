@@ -109,7 +109,7 @@ async fn hasty(cluster: &LocalCluster) -> Redlock {
 
 /// One node lacks the key, another one is silent. The bug: the lock counted as lost, and stayed taken.
 #[tokio::test]
-async fn a_lock_that_a_quorum_may_have_is_not_lost() {
+async fn extend_reports_no_quorum_if_a_silent_node_may_still_have_the_deciding_key() {
     let cluster = servers(3);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
@@ -128,7 +128,7 @@ async fn a_lock_that_a_quorum_may_have_is_not_lost() {
 /// The bug: the first denial ended the round, because the third node could not answer, and nobody waited for the
 /// second one.
 #[tokio::test]
-async fn a_lock_that_is_gone_is_lost_while_a_node_is_down() {
+async fn extend_reports_a_loss_if_a_majority_lacks_the_key_while_a_node_is_down() {
     let cluster = servers(3);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();

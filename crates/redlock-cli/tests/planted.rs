@@ -84,6 +84,6 @@ fn without_rollback_keys_are_left() {
 }
 
 #[test]
-fn a_lease_that_is_revived_is_noticed() {
+fn chaos_detects_a_planted_lease_revival() {
     assert_found("revival", "revived");
 }

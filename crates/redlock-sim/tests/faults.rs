@@ -59,7 +59,7 @@ fn keys(server: &mut Server, now: WallTime) -> Vec<String> {
 }
 
 #[test]
-fn a_restart_keeps_what_the_disk_has() {
+fn keys_survive_a_restart_according_to_persistence_and_data_loss_mode() {
     let table = [
         (Persistence::Always, Data::Kept, vec!["early", "late"]),
         (Persistence::EverySec, Data::Kept, vec!["early", "late"]),

@@ -81,7 +81,7 @@ fn set_scores(cluster: &LocalCluster, node: usize, name: &str, score: u64) {
 /// one that was won. The clocks are seconds apart, and candidates that are denied raise the scores
 /// between the steps of others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leaders_token_names_its_term_whatever_its_clock_says() {
+async fn terms_increase_and_appear_in_the_leader_token_despite_clock_skew() {
     let cluster = &LocalCluster::start(3).unwrap();
     let highest = &AtomicU64::new(0);
     let candidates = [0, -20, -10, -30].map(|ahead| async move {
@@ -167,7 +167,7 @@ async fn tokens_are_unique_and_grow_in_real_time_whatever_the_clocks_say() {
 }
 
 #[tokio::test]
-async fn a_clock_that_lags_costs_one_round_trip_once() {
+async fn a_client_with_a_lagging_clock_raises_its_fencing_token_only_once() {
     let cluster = LocalCluster::start(3).unwrap();
     let first = lock_once(&connect(&cluster, 30).await).await;
     let behind = connect(&cluster, -10).await;

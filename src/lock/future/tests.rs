@@ -140,7 +140,7 @@ async fn finish_fails_only_if_the_lock_was_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_is_named_or_not_known() {
+async fn holder_returns_the_current_holder_or_fails_if_nodes_are_unreachable() {
     let (cluster, redlock) = connect().await;
     assert_eq!(redlock.holder("job").await, Ok(None));
     let guard = redlock.lock("job").await.unwrap();

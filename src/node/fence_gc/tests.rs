@@ -95,7 +95,7 @@ fn the_floor_never_falls() {
 }
 
 #[test]
-fn the_earlier_of_client_and_node_clock_decides() {
+fn a_score_is_removed_only_if_old_by_both_client_and_node_clock() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     let oldest = now - RETENTION;

@@ -27,13 +27,13 @@ fn wait(value: &Watched<u8>, least: u8) {
 }
 
 #[test]
-fn no_change_is_missed() {
+fn a_waiter_sees_a_concurrent_change_of_the_value() {
     explore_all(|| changes_beside(&[2], wait));
     explore(|| changes_beside(&[1, 2, 2], wait));
 }
 
 #[test]
-fn no_version_is_missed() {
+fn waiting_for_a_newer_version_wakes_on_a_concurrent_set() {
     explore_all(|| {
         let value = Arc::new(Watched::new(()));
         let version = value.version();

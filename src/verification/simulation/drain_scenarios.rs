@@ -85,7 +85,7 @@ async fn at_the_timeout_a_lock_is_lost_and_its_keys_stay_until_they_expire() {
 
 /// The waits are in a queue, in a backoff pause, and between two tries of a campaign.
 #[tokio::test(start_paused = true)]
-async fn every_kind_of_wait_ends_at_once() {
+async fn a_drain_immediately_fails_every_kind_of_wait_with_a_shutdown_error() {
     let (fleet, stopping, other) = two_clients().await;
     let _held = other.lock(KEY).await.unwrap();
     let _permit = other.permit(KEY, 1).await.unwrap();

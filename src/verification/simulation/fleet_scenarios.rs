@@ -98,7 +98,7 @@ fn exact_clock() -> MachineClock {
 /// still running. The bug: a client abandoned a busy server after a second and reconnected. As a
 /// result, no client acquired a lock for half a minute, or ever.
 #[tokio::test(start_paused = true)]
-async fn many_clients_start_at_servers_that_have_just_restarted() {
+async fn many_clients_starting_after_all_nodes_restart_acquire_safely_and_in_time() {
     let fleet = Fleet::new();
     let holder = fleet.connect(0).await;
     let held = holder.lock("held").ttl(TTL).max_wait(TTL * 3);

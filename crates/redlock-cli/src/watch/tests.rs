@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_full_row_keeps_its_last_character() {
+fn a_full_width_row_is_drawn_without_erase_to_end_of_line() {
     let drawn = "\u{1b}[Habc\nd\u{1b}[K\n\u{1b}[K\n\u{1b}[J";
     assert_eq!(render_screen("abc\nd\n\n", 3, 9), drawn);
 }

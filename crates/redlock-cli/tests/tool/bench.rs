@@ -26,7 +26,7 @@ fn percentiles_and_throughput_are_reported() {
 }
 
 #[test]
-fn on_a_terminal_there_are_a_bar_and_a_table() {
+fn a_terminal_shows_a_result_table_and_unless_quiet_a_progress_bar() {
     let scene = Scene::new(3);
     let table = "…MEDIAN… locks per second: …by 8 tasks with a key each, on 3 nodes…";
     let shown = scene.type_at("bench --duration=300ms", "", 0);

@@ -33,7 +33,7 @@ fn all_errors_are_reported_together_with_their_locations() {
 }
 
 #[test]
-fn values_that_are_wrong_on_any_nodes_get_a_warning() {
+fn check_warns_about_risky_drift_ttl_timeout_and_quorum_values() {
     let nodes = "nodes = [\"redis://a\", \"redis://b\", \"redis://c\"]\n";
     let result = config(nodes, "check r.toml --json").json(0);
     assert_eq!(result["warnings"], json!([]));

@@ -23,7 +23,7 @@ fn demo(options: &str, code: i32, expected: &Value) -> Value {
 }
 
 #[test]
-fn the_lock_survives_a_kill_and_a_pause() {
+fn workers_never_overlap_while_nodes_are_killed_and_paused() {
     let clean = json!({ "verdict": "clean", "lost_updates": 0, "overlaps": 0, "leftover_keys": 0 });
     let verdict = demo("--sections 200 --seed 7", 0, &clean);
     assert!(verdict["sections"].as_u64().unwrap() >= 200, "{verdict:#}");
@@ -49,7 +49,7 @@ fn checks_find_violations_without_the_lock() {
 }
 
 #[test]
-fn three_nodes_are_enough_for_one_fault_at_a_time() {
+fn the_demo_is_clean_on_three_nodes() {
     let clean = json!({ "verdict": "clean" });
     demo("--nodes 3 --workers 3 --sections 100", 0, &clean);
 }

@@ -89,7 +89,7 @@ fn write_settings(scene: &Scene) {
 
 /// The bug: cron has no `REDLOCK_NODES`, and the lines ended with 64.
 #[test]
-fn cron_finds_program_and_settings() {
+fn documented_crontab_lines_succeed_without_output() {
     let scene = Scene::new(3);
     write_settings(&scene);
     for line in examples("crontab")

@@ -194,7 +194,7 @@ fn a_client_with_another_node_list_is_reported() {
 }
 
 #[test]
-fn nodes_forget_their_clients_only_on_request() {
+fn nodes_forget_needs_confirmation_and_reports_unreachable_nodes() {
     let scene = Scene::new(3);
     job(&scene, "");
     let shown = scene.type_at("nodes forget", "n\n", 1);
@@ -371,7 +371,7 @@ fn metrics<'a>(text: &'a str, begin: &str) -> BTreeSet<&'a str> {
 }
 
 #[test]
-fn gauges_for_prometheus_and_what_to_do_about_each_alert() {
+fn prometheus_gauges_match_the_docs_and_every_alert_is_documented() {
     let scene = Scene::new(3);
     scene.kill(&[2]);
     let ended = scene.run("doctor --prometheus --sample=0s");
@@ -458,7 +458,7 @@ fn advice_for_a_unix_socket_is_not_about_tcp() {
 }
 
 #[test]
-fn a_terminal_gets_a_table_in_colour_if_that_is_wanted() {
+fn terminal_tables_are_coloured_unless_no_color_or_a_dumb_terminal_is_set() {
     let scene = Scene::new(1);
     for (variable, is_coloured) in [
         ("LANG=C", true),

@@ -98,7 +98,7 @@ fn a_candidate_in_a_systemd_notify_unit_exits_after_a_loss() {
 }
 
 #[test]
-fn a_signal_ends_the_candidate_or_its_command() {
+fn sigterm_stops_candidate_and_leader_but_a_candidate_ignores_user_signals() {
     let scene = Scene::new(3);
     let leads = candidate(&scene, "one");
     term(&scene, "one-1");
@@ -149,7 +149,7 @@ fn an_unsuccessful_candidate_reports_the_reason() {
 /// The bug: no message was printed, the unit looked active, and there was no leader.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_candidate_whose_clock_is_wrong_says_so() {
+fn a_candidate_reports_clock_skew_against_a_node() {
     let scene = Scene::of(LocalCluster::builder().nodes(1).adjustable_clocks());
     let ahead = ClockStep::Forward(Duration::from_secs(300));
     scene.cluster.step_clock(0, ahead).unwrap();

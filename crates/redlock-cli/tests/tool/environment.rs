@@ -6,7 +6,7 @@ use crate::support::{Ended, Scene, shell};
 /// The order of events: `redlock run --slots` set `REDLOCK_SLOT`; the command, which reads its
 /// settings from the environment, mistook the variable for a setting and refused to start.
 #[test]
-fn a_client_starts_under_each_kind_of_lock() {
+fn a_nested_run_succeeds_under_each_kind_of_lock() {
     let scene = Scene::new(1);
     for outer in ["run --slots 2 a", "run --shared a", "run b a", "-q elect a"] {
         scene
@@ -49,7 +49,7 @@ fn an_unknown_variable_is_reported_once() {
 
 /// The bug: the clients of a run read this file, and its judge did not.
 #[test]
-fn chaos_judges_by_the_settings_file_of_the_environment() {
+fn chaos_fails_if_redlock_config_names_a_missing_file() {
     let line = "exec env REDLOCK_CONFIG=missing.toml redlock chaos --duration 1s";
     Ended::of(&mut shell(line)).tells(78, "…missing.toml…");
 }

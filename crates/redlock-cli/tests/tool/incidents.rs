@@ -70,7 +70,7 @@ fn play(scene: &Scene, incident: &str, options: &str, fault: impl FnOnce(), repa
 }
 
 #[test]
-fn one_node_is_out_of_memory_a_replica_emptied_or_down() {
+fn full_demoted_wiped_and_dead_nodes_are_diagnosed() {
     let scene = Scene::new(3);
     let follow = |master: &str| drop(scene.redis(2, &format!("REPLICAOF {master}")));
     let master = scene.name(0).replace(':', " ");
@@ -87,7 +87,7 @@ fn one_node_is_out_of_memory_a_replica_emptied_or_down() {
 }
 
 #[test]
-fn a_permission_is_missing_or_a_password_was_changed() {
+fn a_missing_permission_and_a_changed_password_are_diagnosed() {
     let scene = Scene::new(3);
     let fault = || scene.all("ACL SETUSER default -pexpire");
     let repair = || scene.all("ACL SETUSER default +pexpire");
@@ -121,7 +121,7 @@ fn data(scene: &Scene, node: usize) -> PathBuf {
 /// The bugs: "start it" alone, of a server that ends again; and "a firewall", of a disk.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_disk_is_full_or_slow_or_has_files_of_a_newer_version() {
+fn a_full_or_slow_disk_and_a_downgraded_server_are_diagnosed() {
     let library = tempfile::tempdir().unwrap();
     let disk = library.path().join("disk.so").display().to_string();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tool/disk.c");
@@ -171,7 +171,7 @@ fn a_disk_is_full_or_slow_or_has_files_of_a_newer_version() {
 }
 
 #[test]
-fn a_host_name_resolves_to_another_server() {
+fn a_host_name_that_points_to_another_deployment_is_diagnosed() {
     let scene = Scene::new(4);
     // A node of another deployment, with its own clients.
     let others = format!("run --no-wait {} k -- true", scene.nodes(&[3]));
@@ -201,7 +201,7 @@ fn a_host_name_resolves_to_another_server() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn clocks_are_wrong() {
+fn node_clock_jumps_and_a_wrong_host_clock_are_diagnosed() {
     let scene = Scene::of(LocalCluster::builder().nodes(3).adjustable_clocks());
     for (incident, step) in [
         (
@@ -231,7 +231,7 @@ fn clocks_are_wrong() {
 
 /// The doctor is led to addresses where packets are dropped.
 #[test]
-fn this_host_is_cut_off() {
+fn a_partition_from_most_nodes_is_diagnosed() {
     let scene = Scene::new(1);
     let dropping = [(); 2].map(|()| dropping());
     let addresses = dropping
@@ -260,7 +260,7 @@ fn dropping() -> (TcpListener, Vec<TcpStream>) {
 
 /// The bugs: "healthy" on the day before the expiry, and "renew it" after the renewal.
 #[test]
-fn certificates_expire() {
+fn expiring_and_expired_certificates_are_diagnosed() {
     let authority = Authority::new("ours");
     let [good, ending, over] = [Validity::Now, Validity::Ending, Validity::Over]
         .map(|validity| authority.issue("127.0.0.1", validity));
@@ -314,7 +314,7 @@ fn certificates_expire() {
 }
 
 #[test]
-fn one_host_has_another_list() {
+fn a_host_with_a_different_node_list_is_diagnosed() {
     let scene = Scene::new(4);
     let [ours, theirs] = [scene.nodes(&[0, 1, 2]), scene.nodes(&[1, 2, 3])];
     let _holder = scene.holder(&format!("run {ours} k"), "ready");
@@ -328,7 +328,7 @@ fn one_host_has_another_list() {
 
 /// The nodes are healthy, and the next host leads once the first host's lease has expired.
 #[test]
-fn the_leaders_host_is_paused() {
+fn a_paused_leader_is_replaced_and_doctor_reports_healthy_nodes() {
     let scene = Scene::new(3);
     let first = scene.holder("elect scheduler", "first");
     let second = scene.start("elect -v scheduler -- true");
@@ -343,7 +343,7 @@ fn the_leaders_host_is_paused() {
 
 /// The bug: "a backup was loaded", and no mention of the new master.
 #[test]
-fn sentinels_fail_over() {
+fn a_sentinel_failover_is_diagnosed() {
     let scene = Scene::new(4);
     let [master, replica] = [2, 3].map(|node| scene.cluster.port(node));
     scene.redis(3, &format!("REPLICAOF 127.0.0.1 {master}"));

@@ -245,7 +245,7 @@ fn only_the_holder_that_was_shown_is_broken() {
 
 /// The bug: "the holder continues until it notices" of a job that had ended.
 #[test]
-fn only_an_active_holder_is_reported_as_continuing() {
+fn break_prompt_distinguishes_a_running_holder_from_a_finished_job() {
     let scene = Scene::new(3);
     scene.run("run --hold-at-least=1h ended -- false").ends(1);
     let _holder = scene.holder("run --hold-at-least=1h runs", "ready");

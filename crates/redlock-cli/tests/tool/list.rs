@@ -66,7 +66,7 @@ fn locks_readers_and_slots_are_listed_by_prefix() {
 /// The bug: every row had a sixth column, which `read lock owner held left waiting` read as part of
 /// the fifth.
 #[test]
-fn only_a_job_that_has_ended_has_a_sixth_column() {
+fn the_ended_column_appears_only_for_finished_jobs() {
     let scene = Scene::new(3);
     let columns = || {
         let listed = scene.run("list");

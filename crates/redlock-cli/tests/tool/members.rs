@@ -127,7 +127,7 @@ fn clients_of_another_list_are_named() {
 
 /// The bug: "steady: Nothing to do" of nodes that were down, and of nodes without a vote.
 #[test]
-fn a_list_without_a_quorum_is_not_steady() {
+fn stage_is_steady_only_while_a_quorum_votes() {
     let scene = Scene::new(3);
     let list = lists(&scene, [0, 1, 2], &[]);
     job(&scene, &list);

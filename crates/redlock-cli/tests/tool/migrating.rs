@@ -57,7 +57,7 @@ fn an_evicting_cache_needs_the_setting_or_another_policy() {
 }
 
 #[test]
-fn on_a_cluster_only_both_locks_exclude_old_and_new_clients() {
+fn on_a_cluster_a_migrating_client_needs_both_the_old_and_the_new_lock() {
     let cluster = LocalCluster::builder().nodes(1);
     let scene = Scene::of(cluster.cluster_mode(ClusterMode::Alone));
     assert!(old_client_locks(&scene));

@@ -112,7 +112,7 @@ fn start_failures_and_kills_of_the_command_are_explained() {
 
 /// The order of events: three hosts start a job together, and each gets one node. The bug: it ran on none.
 #[test]
-fn hosts_that_begin_together_do_not_all_give_up() {
+fn run_with_no_wait_retries_a_split_vote_and_succeeds() {
     let scene = Scene::new(3);
     for node in [0, 1] {
         scene.redis(node, &format!("SET k host-{node} PX 3000"));
@@ -123,7 +123,7 @@ fn hosts_that_begin_together_do_not_all_give_up() {
 /// The bugs: a command under a lock of a service's settings was ended after one TTL, and one under a slot could not
 /// have the mutex of the same name.
 #[test]
-fn a_lock_is_renewed_whatever_the_settings_say() {
+fn run_renews_its_lock_even_if_keep_alive_is_disabled() {
     let scene = Scene::new(3);
     let tool = "redlock run --slots=2 --ttl=6s k -- sh -c 'sleep 7; redlock run k -- true'";
     let ended = scene.shell(&format!("export REDLOCK_KEEP_ALIVE=false; exec {tool}"));

@@ -55,7 +55,7 @@ const LOGGING: &str = "
 
 /// The bug: `tee` got the signal too, so the trap died of SIGPIPE.
 #[test]
-fn a_script_that_logs_through_tee_cleans_up() {
+fn a_script_that_logs_through_tee_runs_its_cleanup_on_sigterm() {
     let scene = Scene::new(1);
     scene.write("script", LOGGING);
     let tool = scene.start("run k -- bash script");

@@ -27,7 +27,7 @@ fn is_possible() -> bool {
 /// The bug: a process group without a number was taken for impossible, so that the command read nothing from
 /// the terminal, and Ctrl-C left a holder.
 #[test]
-fn a_terminal_reaches_the_command() {
+fn terminal_input_and_ctrl_c_reach_a_sandboxed_command() {
     if !is_possible() {
         return;
     }

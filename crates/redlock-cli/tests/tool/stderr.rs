@@ -35,7 +35,7 @@ fn changes_nothing(verbosity: &str, reader: &str) {
 }
 
 #[test]
-fn a_stderr_that_is_closed_full_or_not_read_changes_nothing() {
+fn a_closed_full_or_unread_stderr_does_not_affect_the_run() {
     thread::scope(|scope| {
         for (verbosity, reader) in READERS {
             scope.spawn(move || changes_nothing(verbosity, reader));

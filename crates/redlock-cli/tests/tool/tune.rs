@@ -69,7 +69,7 @@ fn proposals_go_into_the_file_and_comments_stay() {
 
 /// The bug: the file was empty then.
 #[test]
-fn a_file_that_cannot_grow_stays_as_it_was() {
+fn a_failed_write_leaves_the_settings_file_unchanged() {
     let scene = Scene::new(3);
     // Nearly 32 blocks of 512 bytes, which is the limit of the shell.
     let file = format!("ttl = \"10s\"\n#{}\n", "x".repeat(16_360));

@@ -82,7 +82,7 @@ fn invalid_settings_exit_with_78_and_show_no_password() {
 }
 
 #[test]
-fn a_forgotten_pair_of_dashes_is_pointed_out() {
+fn a_missing_double_dash_gets_a_corrected_command_line_as_a_hint() {
     for (arguments, meant) in [
         ("run key ls -l", "run key -- ls -l"),
         ("run key 'echo hi'", "run key -- sh -c 'echo hi'"),

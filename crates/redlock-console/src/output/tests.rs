@@ -76,7 +76,7 @@ fn text_is_wrapped_only_on_a_terminal() {
 }
 
 #[test]
-fn percentiles_are_values_that_occurred() {
+fn percentiles_use_the_nearest_rank_without_interpolation() {
     let values = || (1..=200).rev().map(Duration::from_millis);
     for (percent, millis) in [(0, 1), (50, 100), (99, 198), (100, 200)] {
         assert_eq!(
@@ -97,7 +97,7 @@ fn markup_in_element_text_is_escaped() {
 }
 
 #[test]
-fn durations_have_a_unit_that_suits_them() {
+fn durations_are_formatted_with_a_unit_that_fits_their_magnitude() {
     let table = [
         (Duration::ZERO, "0 s"),
         (Duration::from_nanos(180_400), "180 µs"),

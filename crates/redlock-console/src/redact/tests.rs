@@ -31,7 +31,7 @@ fn passwords_are_masked_and_nothing_else() {
 }
 
 #[test]
-fn output_loses_only_the_logins_of_its_urls() {
+fn only_url_credentials_are_masked_in_output() {
     assert_eq!(
         mask_logins_in_output("nodes redis://:p%2F@a:1,redis://u:p@b/2 of me@a"),
         "nodes redis://***@a:1,redis://***@b/2 of me@a"

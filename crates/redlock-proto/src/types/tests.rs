@@ -46,7 +46,7 @@ fn a_channel_is_internal_and_shows_its_owner_if_that_is_printable() {
 }
 
 #[test]
-fn only_our_locks_and_slots_have_a_name() {
+fn only_lock_and_slot_keys_with_our_prefix_map_to_a_lock_name() {
     let prefix = KeyPrefix::parse("app:").unwrap();
     for (key, name) in [
         ("app:job", Some("job")),

@@ -39,7 +39,7 @@ async fn released_locks_do_not_evict_entries_of_held_locks() {
 /// at shutdown that too few nodes answer, waited for them, and named the locks of an outage long
 /// ago.
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_taken_shows_that_an_outage_is_over() {
+async fn a_successful_acquire_clears_old_unconfirmed_locks() {
     let cluster = InProcessCluster::new();
     let lock = job(&cluster).await;
     let long_ago = now().checked_sub(Duration::from_secs(5)).unwrap();

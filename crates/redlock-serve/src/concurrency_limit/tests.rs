@@ -5,7 +5,7 @@ use futures::future::join_all;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn commands_wait_for_each_other_but_not_for_silent_nodes() {
+async fn concurrency_is_limited_but_slow_commands_stop_counting_toward_the_limit() {
     for (takes, most) in [
         (SLOW_AFTER / 2, COMMANDS_MAX),
         (SLOW_AFTER * 9, 9 * COMMANDS_MAX),

@@ -319,7 +319,7 @@ fn errors_have_the_prefixes_that_clients_expect() {
 
 /// A lock of the library has an owner label that a client may have as its value, too.
 #[test]
-fn locks_of_others_are_left_alone() {
+fn proxy_clients_cannot_take_extend_or_delete_a_library_clients_lock() {
     let scene = Scene::new();
     let redlock = scene.runtime.block_on(scene.cluster.connect());
     let mutex = redlock.mutex("k").unwrap();
@@ -339,7 +339,7 @@ fn locks_of_others_are_left_alone() {
 }
 
 #[test]
-fn a_script_is_carried_out_on_the_value_that_it_read() {
+fn scripts_act_on_the_current_value_and_a_refused_script_changes_nothing() {
     let scene = Scene::new();
     // Another server has released the lock, and granted it to another client.
     let conversation = r#"
@@ -559,7 +559,7 @@ fn a_command_with_too_many_names_is_refused() {
 /// phpredis leaves the error unread. The bug: it read the error as the reply to its next command,
 /// and from then on each command got the reply to the previous one.
 #[test]
-fn a_scan_ends_the_connection() {
+fn the_scan_command_is_refused_and_closes_the_connection() {
     let scene = Scene::new();
     let mut client = scene.client();
     client.send("SCAN 0");
@@ -604,7 +604,7 @@ fn a_half_closed_connection_gets_its_replies() {
 
 /// A page that a browser shows can make it send such a request to this machine.
 #[test]
-fn a_browser_is_not_served() {
+fn an_http_request_gets_a_protocol_error_and_is_disconnected() {
     let scene = Scene::new();
     let mut client = scene.client();
     let request = b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nDEL k\r\n";

@@ -95,7 +95,7 @@ fn timing_violations_can_be_excluded() {
 }
 
 #[test]
-fn a_broken_run_does_not_report_every_pair() {
+fn the_number_of_reported_overlaps_is_capped() {
     let sections: Vec<_> = (0..1_000)
         .map(|client| held(&client.to_string(), 10 + client, 5_000, client))
         .collect();
@@ -173,7 +173,7 @@ fn no_key_outlives_its_release() {
 }
 
 #[test]
-fn verdicts_read_as_sentences() {
+fn verdict_text_gives_the_violation_count_and_describes_each_violation() {
     let overlap = check(&[
         held("a", 1_000_000_000, 3_500_000_000, 7),
         held("b", 1_000_000_500, 2_000_000_000, 8),

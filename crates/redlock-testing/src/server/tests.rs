@@ -39,7 +39,7 @@ fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
 }
 
 #[test]
-fn a_server_is_identified_by_its_process() {
+fn an_info_reply_is_rejected_only_if_it_has_another_process_id() {
     let table = [
         (
             Reply::Bulk("# Server\r\nprocess_id:12\r\nrun_id:a\r\n".into()),

@@ -136,7 +136,7 @@ fn statements<const N: usize>(heading: &str) -> [&'static str; N] {
 }
 
 #[test]
-fn the_page_has_the_tested_statements() {
+fn documented_postgres_statements_match_the_tested_ones() {
     let [read, write, _, _] = statements("PostgreSQL");
     assert_eq!([read, write], [postgres::READ, postgres::WRITE]);
 }

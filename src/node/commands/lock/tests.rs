@@ -109,7 +109,7 @@ fn a_lock_is_removed_when_all_its_keys_are() {
 /// Other clients' commands wait for the end of a script, so that the number of its commands has a
 /// limit.
 #[test]
-fn a_batch_takes_few_commands() {
+fn a_batched_release_runs_the_expected_number_of_redis_commands() {
     let server = Server::start();
     let names = (0..BATCH_MAX).map(|i| format!("job-{i}"));
     let names: Vec<_> = names.collect();

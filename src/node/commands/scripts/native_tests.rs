@@ -239,7 +239,7 @@ fn readers_that_leave_together_notify_one_client() {
 /// The bug: without the permission to mark a client as notified, the rollback of each of its
 /// attempts notified it again, and it retried without a pause.
 #[test]
-fn a_client_that_cannot_be_marked_is_notified_only_once() {
+fn a_waiter_is_notified_only_once_if_zadd_is_denied() {
     for is_native in [false, true] {
         let mut scene = Scene::new(is_native, "waiter");
         scene.run("SET lock token");

@@ -171,7 +171,7 @@ fn a_crash_looping_waiter_leaves_no_entries_ahead_of_a_live_one() {
 
 /// The load of a queue in docs/nodes.md is this number times the rate of polls.
 #[test]
-fn a_poll_is_nine_commands() {
+fn a_queue_poll_runs_nine_redis_commands() {
     let (server, _clients) = Server::start().with_waiting("a b c");
     let commands = || {
         let mut calls = command_counts(&server.0, 0);
@@ -305,7 +305,7 @@ fn nobody_is_overtaken_when_the_clock_is_set_back() {
 
 /// Scores of any value, written by anyone.
 #[test]
-fn scores_out_of_range_keep_nobody_waiting() {
+fn queue_entries_with_out_of_range_scores_block_no_waiter() {
     let server = Server::start();
     let _clients = server.subscribe("a b");
     for score in ["-inf", "-9e300", "-9007199254740993", "-1"] {
@@ -375,7 +375,7 @@ fn each_client_learns_whether_others_are_ahead() {
 /// A writer gives up at once, on a node that has forgotten its scripts. The bug: the intent was
 /// sent again after `NOSCRIPT`, ran after its removal, and kept readers out.
 #[tokio::test]
-async fn intent_is_not_set_after_its_removal() {
+async fn a_cleared_writer_intent_stays_cleared_after_a_script_flush() {
     let server = Server::start();
     let redlock = Redlock::connect(server.0.urls()).await.unwrap();
     redlock.ready(Duration::from_secs(30)).await.unwrap();

@@ -17,7 +17,7 @@ fn reply_shape_requires_one_digit_per_key() {
 }
 
 #[test]
-fn two_integers_belong_to_time_unless_they_can_be_the_results_of_a_script() {
+fn the_time_reply_shape_rejects_an_implausibly_small_timestamp() {
     let pair = |first| Value::Array(vec![Value::Int(first), Value::Int(0)]);
     assert!(ReplyShape::Time.accepts(&pair(1_800_000_000)));
     assert!(!ReplyShape::Time.accepts(&pair(1)));

@@ -92,7 +92,7 @@ fn sentinel_that_forgot_its_peers_does_not_lower_the_total() {
 }
 
 #[test]
-fn listed_name_leads_to_replacements_of_all_sentinels() {
+fn a_listed_address_discovers_new_sentinels_after_all_are_replaced() {
     let sentinels = after_round_with("abc", "abc");
     let mut round = vec![reply(SHARED, 'x', "yz")];
     round.extend(

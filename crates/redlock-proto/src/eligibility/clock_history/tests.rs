@@ -92,7 +92,7 @@ fn clock_rate_uncertainty_follows_the_round_trips() {
 }
 
 #[test]
-fn small_steps_add_up() {
+fn small_clock_gains_beyond_the_drift_accumulate_into_a_jump() {
     let of_percent = |percent, count| {
         let readings: Vec<_> = (0..count).map(|i| (1_000 + 100 * i, percent * i)).collect();
         gained(rule(), &readings)
@@ -130,7 +130,7 @@ proptest! {
     /// be gone at a later one. Then its lease has ended, and another's grant counts no earlier than
     /// a lease ends that did not notice.
     #[test]
-    fn no_grant_counts_while_a_lease_is_alive_whose_key_is_gone(
+    fn grants_are_delayed_until_leases_whose_keys_expired_early_have_ended(
         steps in prop::collection::vec((1u64..1_500, 0u64..100, 0u64..60), 2..100),
         ttl in 100u64..20_000,
     ) {

@@ -314,7 +314,7 @@ fn a_closed_change_refuses_a_change_to_a_similar_list() {
 /// A limit that docs/operations.md states, with its remedy. The client cannot be told from one that
 /// has missed the change, while `b` and `c` serve the other clients.
 #[test]
-fn the_first_node_alone_needs_forget_after_the_list_has_grown() {
+fn a_retired_single_node_list_is_refused_until_announcements_are_forgotten() {
     let mut deployment = Deployment::new();
     let mut both = deployment.start_change(&[A], &[A, B, C]);
     deployment.run(40, &mut [&mut both]);

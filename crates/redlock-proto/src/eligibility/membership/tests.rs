@@ -203,7 +203,7 @@ fn a_competing_change_blocks_a_change() {
 }
 
 #[test]
-fn a_change_that_was_given_up_leaves_the_old_list_alone() {
+fn an_abandoned_change_does_not_retire_the_old_list() {
     let node = Node::new().used(BOTH, 10);
     // Another server is one of its nodes.
     assert_eq!(
@@ -216,7 +216,7 @@ fn a_change_that_was_given_up_leaves_the_old_list_alone() {
 }
 
 #[test]
-fn a_change_back_is_a_change_in_the_other_direction() {
+fn reverting_a_completed_change_readmits_the_old_list_and_retires_the_new() {
     let done = Node::new().changed(BOTH).later(150);
     assert_eq!(done.votes(), "both new");
     let back = done.told(BACK);
@@ -327,7 +327,7 @@ fn a_late_client_with_unseen_nodes_does_not_complete_an_abandoned_change() {
 /// The bug: a change that had been made under another id of a node counted as done when it was made
 /// again, and the change back excluded the clients of the next list for good.
 #[test]
-fn a_change_that_is_made_again_with_another_node_closes_the_change_back() {
+fn repeating_a_reverted_change_with_another_node_retires_the_old_list_again() {
     let former = Node::new().changed("2 of b c x > 2 of c d e");
     let back = former.later(150).changed(BACK);
     let again = back.later(150).changed(PARTLY).changed(BOTH);
@@ -336,7 +336,7 @@ fn a_change_that_is_made_again_with_another_node_closes_the_change_back() {
 
 /// The bug: whether a list had been given up depended on the order of the names of changes.
 #[test]
-fn a_late_client_of_a_former_change_leaves_the_newest_list_alone() {
+fn a_late_announcement_of_a_former_change_does_not_exclude_the_newest_list() {
     let first = "2 of x y z > 2 of e f x";
     let newest = Node::new()
         .changed(first)
@@ -348,7 +348,7 @@ fn a_late_client_of_a_former_change_leaves_the_newest_list_alone() {
 
 /// `a` has taken the place of `x` since the first change, and the list with `a` is in use.
 #[test]
-fn a_change_that_only_looks_like_a_former_one_begins_anew() {
+fn a_change_that_resembles_a_completed_one_does_not_inherit_its_progress() {
     let done = Node::new().changed("2 of b c x > 2 of c d e").later(150);
     for back in [done.changed(BACK), done] {
         let change = back.later(50).used(OLD, 12).told(PARTLY);
@@ -360,7 +360,7 @@ fn a_change_that_only_looks_like_a_former_one_begins_anew() {
 /// The bug: the change under the other id excluded all clients but those of the old list for ever,
 /// because nobody could end it.
 #[test]
-fn a_change_under_another_id_of_a_node_ends_with_the_change_that_follows() {
+fn a_membership_change_supersedes_one_that_used_another_node_id() {
     let other = "2 of a b x > 2 of c d e";
     let unseen = "2 of a ~ ~ > 2 of d e ~";
     for (before, left, late) in [
@@ -454,7 +454,7 @@ fn each_node_that_may_be_the_dead_one_stays_excluded() {
 
 /// A released client has announced the list with the restarted node, and was refused.
 #[test]
-fn a_list_from_after_the_change_does_not_name_its_dead_node() {
+fn a_list_first_seen_after_a_change_is_not_taken_for_the_retired_list() {
     let change = "2 of a b ~ > 2 of a b d";
     let mut node = Node::of_list(OLD).changed(change).later(100);
     let recorded = node.record.memberships.clone();
@@ -470,7 +470,7 @@ fn a_list_from_after_the_change_does_not_name_its_dead_node() {
 }
 
 #[test]
-fn a_node_that_never_knew_the_dead_one_needs_the_record_of_another() {
+fn a_node_identifies_the_replaced_dead_node_from_a_peer_record() {
     let change = "2 of a b ~ > 2 of a b d";
     let node = Node::new().changed(change).later(100).told("2 of a b x");
     assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
@@ -537,7 +537,7 @@ fn the_list_that_was_in_use_first_has_priority() {
 
 /// After a restart the node meets a mistaken client first, and then one whose list is a minute old.
 #[test]
-fn a_node_in_quarantine_learns_the_age_of_a_list() {
+fn only_a_recently_restarted_node_accepts_the_list_age_that_a_client_reports() {
     for (since_restart, is_older) in [(2, true), (30, false)] {
         let mut node = Node::new().later(since_restart).told("1 of a").later(1);
         let observation = Observation {
@@ -709,7 +709,7 @@ fn the_latest_list_votes_with_new_ids_and_unseen_nodes() {
 }
 
 #[test]
-fn an_id_from_before_the_change_is_not_new() {
+fn a_list_with_a_node_id_from_before_the_change_is_refused_as_retired() {
     let node = Node::of_list(OLD).later(100).changed("1 of b > 2 of b d e");
     let node = node.introduced("2 of b x ~");
     assert_eq!(node.bar("2 of b x ~"), None);
@@ -781,7 +781,7 @@ fn many_changes_leave_room_for_the_memberships_in_use() {
 /// The last client with both lists has not seen `c`. The bug: its form of the change stayed in the
 /// record, and refused new clients whenever `b` was down.
 #[test]
-fn an_incomplete_form_of_a_done_change_does_not_stay() {
+fn reannouncing_a_completed_change_with_an_unseen_node_keeps_it_completed() {
     let node = Node::new().changed("1 of a > 2 of a b c");
     let node = node
         .told("1 of a > 2 of a b ~")
@@ -803,7 +803,7 @@ fn only_the_lists_that_share_the_most_ids_name_unseen_nodes() {
 /// As in the next test, but the last list intersects the abandoned one, so the record has dropped
 /// the rollback before it looks for the dead node.
 #[test]
-fn the_dead_node_is_found_after_the_record_has_dropped_a_rollback() {
+fn a_replaced_dead_node_stays_excluded_after_a_reverted_change_is_forgotten() {
     let node = Node::of_list("3 of a b c f").changed("3 of a b c f > 3 of a b d f");
     let node = node
         .introduced("3 of a b d f")
@@ -817,7 +817,7 @@ fn the_dead_node_is_found_after_the_record_has_dropped_a_rollback() {
 /// `d` replaces `c`, that change is rolled back, and then `c` dies and is replaced. The bug: the
 /// dead node was taken for `d`, which the record had met last, so the old list kept its votes.
 #[test]
-fn the_dead_node_after_a_rollback_is_one_of_the_restored_list() {
+fn replacing_a_dead_node_after_a_reverted_change_retires_the_restored_list() {
     let node = Node::of_list(OLD).changed("2 of a b c > 2 of a b d");
     let node = node
         .introduced("2 of a b d")

@@ -331,7 +331,7 @@ fn a_list_announced_after_a_gap_starts_a_new_usage_period() {
 }
 
 #[test]
-fn a_longer_list_stands_for_the_shorter_ones_that_it_covers() {
+fn a_complete_list_replaces_its_incomplete_form_in_the_record() {
     let lists = [(20, "2 of n b ~"), (21, "2 of n d ~"), (22, "2 of n b c")];
     let told = lists.into_iter().fold(durable(), |old, (seconds, list)| {
         old.then(&announcement(seconds, list))

@@ -5,7 +5,7 @@ use crate::{ClockReading, NodeRecord};
 /// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that
 /// a client had announced before it knew their new ids was over.
 #[test]
-fn a_list_with_the_former_id_of_a_node_is_not_another_clients() {
+fn a_list_without_the_current_id_of_a_node_is_not_reported_as_conflicting() {
     let misses = |list: &str| {
         let record = NodeRecord {
             id: "a".to_owned(),

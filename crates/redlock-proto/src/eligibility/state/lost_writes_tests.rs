@@ -39,7 +39,7 @@ fn record(server: &Server) -> &NodeRecord {
 }
 
 #[test]
-fn only_the_nodes_that_the_settings_name_are_admitted() {
+fn a_server_without_identity_is_admitted_only_if_lost_writes_are_allowed_for_it() {
     let settings = EligibilitySettings {
         may_lose_writes: NodeSet::first_n(1),
         ..settings(2)
@@ -54,7 +54,7 @@ fn only_the_nodes_that_the_settings_name_are_admitted() {
 }
 
 #[test]
-fn the_setting_does_not_allow_eviction() {
+fn allowing_lost_writes_does_not_admit_an_evicting_server() {
     let mut server = server_without_identity(1);
     server.storage.may_evict = true;
     let mut client = client_allowing_lost_writes(1, at(0));
@@ -151,7 +151,7 @@ fn an_aborted_migration_starts_a_quarantine() {
 /// The bug: each client that could not read the count of evicted keys reset it, and the other
 /// clients mistook its return for new evictions. The node stayed in quarantine forever.
 #[test]
-fn an_unreported_count_of_evictions_stays_as_it_is() {
+fn the_recorded_eviction_count_is_kept_if_the_server_reports_none() {
     let mut servers = [Server::declared_new(1)];
     servers[0].storage.evicted_keys = Some(7);
     Client::new(settings(1), at(0)).observe_all(&mut servers, at(0));
@@ -170,7 +170,7 @@ fn a_server_without_an_identity_never_counts_as_unused() {
 }
 
 #[test]
-fn the_process_and_its_durability_stay_as_a_client_with_the_facts_wrote_them() {
+fn recorded_run_id_and_durability_are_kept_if_the_server_reports_no_identity() {
     let mut servers = [Server::declared_new(1)];
     Client::new(settings(1), at(0)).observe_all(&mut servers, at(0));
     let before = record(&servers[0]).clone();

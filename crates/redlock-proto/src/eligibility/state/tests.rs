@@ -59,7 +59,7 @@ impl Client {
 }
 
 #[test]
-fn a_connection_observes_writes_probes_announces_and_waits() {
+fn a_new_connection_votes_only_after_its_probe_and_membership_announcement() {
     let id = main_connection(0);
     let mut server = Server::declared_new(1);
     let mut client = Client::new(settings(1), at(0));
@@ -264,7 +264,7 @@ fn closing_a_side_connection_leaves_the_node_up() {
 }
 
 #[test]
-fn the_probe_depends_on_what_the_address_led_to_before() {
+fn the_probe_plan_after_a_reconnect_depends_on_when_the_server_restarted() {
     let plan_after = |restarted_at: Option<u64>, is_read_only| {
         let mut server = Server::declared_new(1);
         let settings = EligibilitySettings {
@@ -382,7 +382,7 @@ fn a_client_that_has_shut_down_announces_nothing() {
 /// `z`. The first node must learn that the client has left `2 of b c x`, not `2 of c x y`.
 /// Otherwise `2 of b c x` would look like the list of another client.
 #[test]
-fn a_client_leaves_the_list_that_it_announced_to_that_node() {
+fn a_clients_own_earlier_lists_do_not_conflict_after_all_nodes_are_flushed() {
     let mut servers = [1, 2, 3].map(Server::declared_new);
     let settings = EligibilitySettings {
         new_nodes: NewNodeAssumption::HoldNoLocks,
@@ -444,7 +444,7 @@ fn a_subset_that_reaches_a_restarted_node_first_is_excluded() {
 
 /// Otherwise a later list, which learns its age from its other nodes, would take priority.
 #[test]
-fn a_single_node_that_lost_its_data_learns_the_age_of_the_list() {
+fn the_client_restores_the_age_of_its_list_on_a_flushed_single_node() {
     let (mut client, mut servers) = running::<1>();
     for second in (0..=100).step_by(2) {
         if second == 98 {

@@ -190,7 +190,7 @@ fn a_stale_fencing_token_does_not_count_and_is_raised() {
 }
 
 #[test]
-fn after_a_lost_round_the_next_token_has_a_margin_as_long_as_the_lease_allows() {
+fn a_contended_token_raise_is_retried_with_a_margin_while_validity_remains() {
     let mut hold = asked(3, FenceProposal::Token(TOKEN));
     hold.granted(0, RaiseOutcome::Stale);
     hold.granted(1, RaiseOutcome::Stale);
@@ -493,7 +493,7 @@ proptest! {
 
 /// A stray command may set the key at any time, so releases are repeated for this long.
 #[test]
-fn the_longest_ttl_covers_every_extension_and_renewals_keep_theirs() {
+fn an_extension_raises_the_longest_ttl_but_not_the_renewal_ttl() {
     let mut hold = held();
     assert_eq!(hold.longest_ttl(), TTL);
     let long = Ttl::from_millis(5000);
@@ -533,7 +533,7 @@ fn a_node_is_released_once_the_lease_is_over_and_it_needs_no_release() {
 }
 
 #[test]
-fn a_grant_is_unknown_from_its_deadline_on() {
+fn a_granted_vote_becomes_unknown_at_its_deadline() {
     assert_eq!(held().last_vote(NodeId(0), at(987)), Vote::Granted);
     assert_eq!(held().last_vote(NodeId(0), at(988)), Vote::Unknown);
 }

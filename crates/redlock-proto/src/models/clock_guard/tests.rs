@@ -132,7 +132,7 @@ fn votes_return_whatever_the_clocks_of_a_minority_do() {
 }
 
 #[test]
-fn each_rule_is_needed() {
+fn omitting_any_clock_guard_rule_allows_two_holders() {
     let models = [
         jump_with_fast_clocks(Rule::NoGuard),
         two_clocks_jump(Rule::ClockNotReadOnGrant),

@@ -156,7 +156,7 @@ fn tokens_grow_on_two_lists_of_nodes_although_scores_are_removed() {
 /// ignores it (version 0.1.3 or earlier). With correct clocks no floor is needed, because nodes
 /// remove only scores that are older than every unfinished attempt.
 #[test]
-fn only_the_floor_keeps_the_order_where_clocks_go_back() {
+fn score_removal_without_a_correct_floor_misorders_tokens_if_clocks_go_back() {
     let beside_floorless = FencingModel {
         floorless: 0b10,
         ..model_with_score_removal(ScoreRemoval::WithFloor, &[3, 1])

@@ -124,7 +124,7 @@ fn a_change_needs_forget_after_a_node_of_only_the_new_list_is_wiped() {
 }
 
 #[test]
-fn each_rule_is_needed() {
+fn omitting_any_membership_rule_allows_two_holders() {
     let rules = [
         Rule::OneListAtATime,
         Rule::NextNotAwaited,

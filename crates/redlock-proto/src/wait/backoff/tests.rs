@@ -4,7 +4,7 @@ use proptest::prelude::*;
 const MS: fn(u64) -> Duration = Duration::from_millis;
 
 #[test]
-fn five_tries_200_ms_apart() {
+fn a_fixed_policy_pauses_equally_and_gives_up_after_its_last_attempt() {
     let retry = RetryPolicy::fixed(5, MS(200));
     let pauses: Vec<_> = (1..=5)
         .map(|attempt| retry.decide_retry(attempt, 0))

@@ -54,7 +54,7 @@ fn a_cancelled_waiter_leaves_at_once_and_the_next_proceeds() {
 /// The bug: the queue was empty for a moment after each hand-over, and the process forgot how often
 /// it had handed the lock over. Two tasks kept it from all other processes.
 #[test]
-fn each_waiter_of_a_turn_gets_one_hand_over() {
+fn local_hand_over_serves_only_waiters_queued_when_the_client_got_the_lock() {
     let mut line = line(3);
     assert_eq!(
         line.plan_release_notification(),

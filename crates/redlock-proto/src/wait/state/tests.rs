@@ -101,7 +101,7 @@ fn behind(ahead: usize) -> RegisterReply {
 }
 
 #[test]
-fn a_free_lock_costs_one_attempt_and_no_message() {
+fn an_uncontended_lock_takes_one_attempt_and_sends_no_queue_message() {
     let claim = Claim::mutex("job");
     for mode in [WaitMode::InQueue, WaitMode::Backoff, WaitMode::Once] {
         let mut queues = Queues::new();
@@ -386,7 +386,7 @@ fn a_reader_queues_only_behind_another_waiter() {
 }
 
 #[test]
-fn a_slot_beyond_our_permits_is_passed_on() {
+fn a_notification_for_a_slot_beyond_our_permit_count_is_forwarded() {
     let semaphore = Resource::named("job").to_semaphore(0..2);
     let claim = Claim::slot(&semaphore, 0);
     let mut queues = Queues::new();
@@ -404,7 +404,7 @@ fn a_slot_beyond_our_permits_is_passed_on() {
 }
 
 #[test]
-fn a_waiter_for_two_contended_names_passes_both_queues_and_returns() {
+fn a_waiter_for_two_contended_names_queues_for_each_and_keeps_its_ticket() {
     let [a, b] = ["a", "b"].map(Resource::named);
     let claim = Claim::many(vec![a.clone(), b.clone()]);
     let mut queues = Queues::new();
@@ -445,7 +445,7 @@ fn a_writer_that_backs_off_keeps_readers_out_only_if_it_will_try_again() {
 }
 
 #[test]
-fn a_notification_lasts_until_the_attempt_begins() {
+fn the_notified_flag_is_cleared_when_the_attempt_begins() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
@@ -459,7 +459,7 @@ fn a_notification_lasts_until_the_attempt_begins() {
 
 /// A permit that the head finds by itself suggests that more are free. A released one does not.
 #[test]
-fn followers_attempt_only_after_a_permit_that_no_release_has_freed() {
+fn more_waiters_attempt_only_if_a_free_permit_was_found_by_polling() {
     for (permits, is_released, admitted) in [(9, false, 2), (9, true, 0), (1, false, 0)] {
         let semaphore = Resource::named("job").to_semaphore(0..permits);
         let claim = Claim::slot(&semaphore, 0);
@@ -486,7 +486,7 @@ fn followers_attempt_only_after_a_permit_that_no_release_has_freed() {
 }
 
 #[test]
-fn only_odd_attempts_of_a_head_fail_early() {
+fn only_odd_numbered_attempts_of_the_first_queued_waiter_fail_early() {
     let claim = Claim::mutex("job");
     for (mode, expected) in [
         (WaitMode::InQueue, [true, false, true]),
@@ -530,7 +530,7 @@ fn a_release_is_handed_over_to_a_local_waiter_of_the_same_turn() {
 }
 
 #[test]
-fn a_client_without_waiters_passes_the_lock_on() {
+fn a_client_without_waiters_leaves_the_queue_or_notifies_the_next_client() {
     let resource = Resource::named("job");
     let mut queues = Queues::new();
     queues.handle_notified(&resource, NODE, None);

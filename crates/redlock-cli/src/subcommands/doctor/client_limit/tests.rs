@@ -2,7 +2,7 @@ use super::super::findings::Severity;
 use super::*;
 
 #[test]
-fn a_warning_comes_before_each_limit() {
+fn a_high_client_count_is_a_note_and_80_percent_of_the_limit_is_a_problem() {
     let table = [
         (79, Some(100), None),
         (80, Some(100), Some(Severity::Problem)),

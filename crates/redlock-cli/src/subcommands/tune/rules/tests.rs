@@ -8,7 +8,7 @@ const fn ms(millis: u64) -> Duration {
 }
 
 #[test]
-fn time_limits_follow_the_slowest_node() {
+fn proposed_node_and_connect_timeouts_scale_with_vote_latency() {
     let table = [
         (250, 1, Keep),
         (1000, 1, Keep),
@@ -81,7 +81,7 @@ fn one_pause_does_not_change_the_tail_latency() {
 
 /// The bug: `max_ttl` was lowered to `ttl`, and `redlock run --ttl 20s` was refused.
 #[test]
-fn max_ttl_is_short_where_restarts_cost_votes_but_not_below_its_default() {
+fn max_ttl_is_lowered_at_most_to_its_default_if_restarts_cause_quarantine() {
     let table = [
         (60, 10, RestartEffect::AreFree, Keep),
         (60, 10, RestartEffect::CostVotes, Wasteful(20)),
@@ -128,7 +128,7 @@ fn the_drift_covers_slewed_clocks_and_what_was_measured() {
 }
 
 #[test]
-fn a_quorum_survives_a_failure_where_it_can() {
+fn a_majority_is_proposed_if_the_quorum_needlessly_requires_all_nodes() {
     let table = [
         (1, 1, Keep),
         (2, 2, Keep),
