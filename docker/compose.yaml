@@ -35,7 +35,7 @@ x-node: &node
   stop_grace_period: 1s
   healthcheck:
     test: [CMD, redis-cli, PING]
-    interval: 1s
+    interval: 5s # each check starts a process in the container
     timeout: 1s
     retries: 20
 

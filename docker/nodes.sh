@@ -8,7 +8,7 @@
 set -eu
 
 LOCAL_IMAGE=redlock-node:local
-HEALTHY_WITHIN=60 # seconds; a node needs one or two
+HEALTHY_WITHIN=60 # seconds; the first health check runs after five
 # The files of durable nodes are in memory, where keeping every write takes no time and wears no disk.
 MEMORY=/dev/shm
 FILES=$MEMORY/redlock-nodes

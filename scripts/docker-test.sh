@@ -5,10 +5,13 @@
 #
 #   scripts/docker-test.sh REDLOCK...     the command that runs the tool
 #
-# REPORTS names a directory for the reports; by default none are kept.
+# REPORTS names a directory for the reports; by default none are kept. REDLOCK_NODE_IMAGE names the image; by default it is
+# that of `make docker-image`, if it has been built.
 set -eu
 
 REFUSED=78 # exit code of a refused scenario
+# One thread proxies all connections, and in a debug build on a busy machine it can serve only a few clients.
+PROXIED_CLIENTS=4
 RANDOM_DURATION=15s
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 
@@ -38,6 +41,9 @@ docker_objects() {
 }
 
 docker info >/dev/null 2>&1 || fail "the Docker daemon does not answer: docker info says why"
+if docker image inspect redlock-node:local >/dev/null 2>&1; then
+    export REDLOCK_NODE_IMAGE="${REDLOCK_NODE_IMAGE:-redlock-node:local}"
+fi
 scenarios=$("$@" chaos --list | cut -d ' ' -f 1)
 sh "$here/docker/nodes.sh" up durable >/dev/null
 trap 'remove_others; sh "$here/docker/nodes.sh" down >/dev/null 2>&1' EXIT
@@ -47,7 +53,7 @@ for scenario in $scenarios; do
     options=
     case $scenario in
         service) continue ;; # `make shop` plays it, with a service
-        random) options="--duration $RANDOM_DURATION" ;;
+        random) options="--duration $RANDOM_DURATION --clients $PROXIED_CLIENTS" ;;
         clock-step | clocks-in-turn | jumping-clocks)
             status=0
             message=$("$@" chaos --nodes docker --scenario "$scenario" 2>&1) || status=$?
@@ -68,10 +74,14 @@ for scenario in minority-down rolling-restart partitioned-client; do
 done
 remove_others
 before=$(docker_objects)
-"$@" --quiet chaos --nodes docker --image "$image" --scenario amnesia || fail "amnesia is not clean on temporary containers"
+"$@" --quiet chaos --nodes docker --image "$image" --scenario amnesia --clients $PROXIED_CLIENTS ||
+    fail "amnesia is not clean on temporary containers"
 [ "$(docker_objects)" = "$before" ] || fail "temporary containers were left behind"
 for signal in INT KILL; do
-    timeout --signal $signal 10 "$@" --quiet chaos --nodes docker --image "$image" >/dev/null 2>&1 || true
+    timeout --signal $signal 10 "$@" --quiet chaos --nodes docker --image "$image" >/dev/null 2>&1 &
+    sleep 8
+    [ "$(docker_objects)" != "$before" ] || fail "there was nothing to clean up before SIG$signal"
+    wait
     waited=0
     until [ "$(docker_objects)" = "$before" ]; do
         [ $((waited += 1)) -le 60 ] || fail "temporary containers were left behind after SIG$signal"
