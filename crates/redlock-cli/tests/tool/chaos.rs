@@ -126,7 +126,7 @@ fn an_interrupted_run_has_a_verdict() {
     let ended = chaos.finish();
     ended.tells(143, "…interrupted…");
     let verdict = "…INCONCLUSIVE: nothing failed…";
-    let untested = "…pause (minority-down:17:11) was not injected, because the run ended early…";
+    let untested = "…pause at …s was not injected, because the run ended early…";
     ended.prints(143, verdict).prints(143, untested);
     // The bug: it was CLEAN, because each fault had been played once.
     ended.prints(143, "…the faults after …s were not injected…");
@@ -351,7 +351,7 @@ fn gates_for_ci_and_the_user_s_own_program() {
     );
     let ended = chaos(&scene, &format!("{options} -- sh -c 'exit 3'"));
     let wrong = reports(&ended, 1, &json!({}));
-    assert_eq!(wrong["wrong"][0], "sh exited with exit status: 3");
+    assert_eq!(wrong["wrong"][0], "sh exited with code 3");
 }
 
 /// The bugs: the clients had to agree with the nodes to which the service changes, and a `ttl` above the scenario's

@@ -109,6 +109,38 @@ fn faults_wait_for_the_first_lock_and_seeds_stop_at_the_first_failure() {
     reports(&ended, 1, &expected);
 }
 
+/// The bug: the whole scenario was played after the timeout.
+#[test]
+fn start_timeout_ends_the_run_of_a_service_that_never_locks() {
+    let scene = scenario(FLUSH);
+    let options = "--json --scenario mine.toml --start-timeout 1s -- sleep 600";
+    let untested = ["the service acquired no lock within the --start-timeout of 1s…"];
+    let expected = json!({ "untested": untested, "counts": { "faults": 0 } });
+    reports(&start(&scene, options).finish(), 2, &expected);
+}
+
+/// The bug: the run was inconclusive, because the outage begins after its end.
+#[test]
+fn short_run_of_the_scenario_service_skips_the_outage() {
+    let scene = scenario(FLUSH);
+    let options = "--scenario service --duration 13s --start-timeout 1ms -- sleep 600";
+    let ended = start(&scene, options).finish();
+    ended.tells(2, "…skipped: cut-client at 15s…");
+}
+
+/// The bug: the totals included such locks, but the table of locks did not.
+#[test]
+fn locks_during_the_check_are_not_counted() {
+    let scene = scenario(FLUSH);
+    let service = "until [ -e go ]; do sleep 0.1; done; \
+                   redlock run --wait 1m lock:x -- sleep 0.2; touch done";
+    scene.write("service.sh", service);
+    let check = "touch go; until [ -e done ]; do sleep 0.1; done";
+    let options = format!("--json --scenario mine.toml --start-timeout 0s --check '{check}'");
+    let ended = start(&scene, &format!("{options} -- sh service.sh")).finish();
+    reports(&ended, 2, &json!({ "instances": [{ "locks": 0 }] }));
+}
+
 /// Takes a lock steadily, and then keeps it while another process waits.
 const LEAK: &str = "
 for _ in $(seq 14); do redlock run lock:x -- sleep 0.2; done

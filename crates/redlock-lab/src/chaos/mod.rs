@@ -107,6 +107,11 @@ async fn run_once(
     scenario.stamping = args.stamping.unwrap_or(scenario.stamping);
     scenario.has_finite_work = args.finite_work;
     check_service_fits(&scenario)?;
+    if args.scenario == "service" {
+        for dropped in scenario.remove_late_unaimed_faults() {
+            report.notice(format_args!("skipped: {dropped}"));
+        }
+    }
     let builder = settings::combine(args, &kind, &mut scenario);
     let settings = checked(builder.clone())?;
     if !args.yes && confirm_container_faults(&kind, &containers, &scenario).await? == Answer::No {
@@ -386,7 +391,7 @@ impl Args {
         let mut setup = Setup {
             arguments: arguments.collect(),
             keys: lock_keys(&run.guarantees.key_prefix, run.scenario.work),
-            start_timeout: self.start_timeout.unwrap_or(options::START_TIMEOUT),
+            start_timeout: self.start_timeout,
             ..Setup::default()
         };
         if let Some(directory) = &self.report {

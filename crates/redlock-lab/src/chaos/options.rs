@@ -14,8 +14,6 @@ use super::scenario::{self, BUILT_IN, CLIENTS_MAX, InstanceCount, Scenario};
 use super::service::InstanceSource;
 use super::target_nodes::NodeSource;
 
-/// How long the faults wait for the service's first lock, unless the user says otherwise.
-pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Upper bound of `--seeds`: about a day of runs.
 const SEEDS_MAX: u64 = 1000;
 
@@ -140,7 +138,8 @@ pub struct Args {
     /// count too: the scenario "service" has outages of 6 s.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     max_service_gap: Option<Duration>,
-    /// How long the faults wait for the first lock of your service [default: 1m].
+    /// End the run as inconclusive if your service acquires no lock within this time. By default,
+    /// the faults wait a minute for that lock, and then begin anyway; with 0s, they begin at once.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub(super) start_timeout: Option<Duration>,
     /// Declare that your service may run out of work. Otherwise a run is inconclusive if running

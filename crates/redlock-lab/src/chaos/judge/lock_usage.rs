@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use super::super::plan::FaultAction;
 use super::super::run_log::RunLog;
+use super::super::scenario::ClientFault;
 use super::super::service::locks::{ObservedHold, group_of};
 use super::{Availability, Guarantees, nanos};
 
-/// Steady use takes at least this many releases, in at least [`STEADY_SECONDS`] different seconds.
-/// A leader has fewer releases, and a migration at startup has them all at once.
-const STEADY_RELEASES: usize = 10;
+/// In steady use, one process acquires and releases a lock in at least this many different seconds.
+/// A leader does not release its lock, and a migration runs once in each process.
 const STEADY_SECONDS: usize = 3;
 /// How long after a pause or a partition the delayed commands of an instance reach the nodes.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
@@ -24,6 +24,15 @@ pub(super) struct Usage<'a> {
     /// The finished holds that began while their instance could reach a quorum. At other times, a
     /// failed attempt and its rollback look like a hold.
     certain: Vec<&'a ObservedHold>,
+    /// For each process, the seconds in which its certain and released holds began.
+    active_seconds: BTreeMap<Process, BTreeSet<u64>>,
+}
+
+/// An instance between two kills.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Process {
+    instance: usize,
+    earlier_kills: usize,
 }
 
 /// The usage of each lock and of each group.
@@ -56,7 +65,7 @@ impl<'a> LockUsage<'a> {
             for usage in [of_lock, of_group] {
                 usage.holds.push(hold);
                 if has_quorum && !is_disturbed && hold.until <= now {
-                    usage.certain.push(hold);
+                    usage.add_certain(hold, log);
                 }
             }
         }
@@ -64,16 +73,26 @@ impl<'a> LockUsage<'a> {
     }
 }
 
-impl Usage<'_> {
+impl Process {
+    fn at(time: u64, instance: usize, log: &RunLog) -> Self {
+        let kill = FaultAction::Client {
+            client: log.clients.len() + instance,
+            fault: ClientFault::Kill,
+        };
+        let kills = log.faults.iter().filter(|fault| fault.action == kill);
+        Self {
+            instance,
+            earlier_kills: kills.filter(|fault| fault.at < time).count(),
+        }
+    }
+}
+
+impl<'a> Usage<'a> {
     /// Whether the service acquires and releases these locks again and again.
     pub(super) fn is_steady(&self) -> bool {
-        let releases = self.released().count();
-        let seconds = self
-            .released()
-            .map(|hold| Duration::from_nanos(hold.from).as_secs());
-        releases >= STEADY_RELEASES
-            && releases > self.certain.len() / 2
-            && seconds.collect::<BTreeSet<_>>().len() >= STEADY_SECONDS
+        let mut processes = self.active_seconds.values();
+        processes.any(|seconds| seconds.len() >= STEADY_SECONDS)
+            && self.released().count() > self.certain.len() / 2
     }
 
     /// Returns the lengths of the holds that ended with a release.
@@ -82,9 +101,15 @@ impl Usage<'_> {
             .map(|hold| length_of(&(hold.from..hold.until)))
     }
 
-    /// Returns the periods from each acquisition to the next.
-    pub(super) fn intervals(&self) -> impl Iterator<Item = Range<u64>> {
-        self.holds.windows(2).map(|pair| pair[0].from..pair[1].from)
+    /// Returns the periods from each acquisition to the next, except those that a restart has
+    /// ended. A restart revives a dead worker, so such a period may have been a stall.
+    pub(super) fn intervals(&self, log: &RunLog) -> impl Iterator<Item = Range<u64>> {
+        self.holds.windows(2).filter_map(move |pair| {
+            let period = pair[0].from..pair[1].from;
+            let instance = pair[1].instance;
+            let before = Process::at(period.start, instance, log);
+            (before == Process::at(period.end, instance, log)).then_some(period)
+        })
     }
 
     /// Whether an instance that has used these locks is still running.
@@ -102,6 +127,15 @@ impl Usage<'_> {
             return first.to_owned();
         }
         group_of(first)
+    }
+
+    fn add_certain(&mut self, hold: &'a ObservedHold, log: &RunLog) {
+        self.certain.push(hold);
+        if hold.is_released {
+            let process = Process::at(hold.from, hold.instance, log);
+            let seconds = self.active_seconds.entry(process).or_default();
+            seconds.insert(length_of(&(log.began_at..hold.from)).as_secs());
+        }
     }
 
     fn released(&self) -> impl Iterator<Item = &ObservedHold> {

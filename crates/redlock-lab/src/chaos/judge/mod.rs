@@ -115,7 +115,7 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
         .and(check_semaphore(log))
         .and(history::check_losses(
             &loss_notices(log),
-            &process_pauses(log),
+            &standstills(log),
             nanos(LOSS_BOUND),
         ))
         .and(history::check_writes(&store_writes(log)))
@@ -147,7 +147,7 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
         untested.push("the run ended before the service's recovery period was over".to_owned());
     }
     let violations = verdict.violations().iter();
-    let mut wrong: Vec<String> = violations.map(|one| one.since(log.began_at)).collect();
+    let mut wrong: Vec<String> = violations.map(|one| describe_violation(one, log)).collect();
     wrong.extend(other_violations.iter().map(|one| one.text.clone()));
     wrong.extend(describe_term_regressions(log));
     wrong.extend(log.errors.iter().cloned());
@@ -183,6 +183,18 @@ impl Judgement {
             (true, true) => RunVerdict::Clean,
         }
     }
+}
+
+/// Describes a violation with times since the beginning of the faults, unless it is earlier.
+pub(crate) fn describe_violation(violation: &Violation, log: &RunLog) -> String {
+    if violation
+        .span()
+        .is_some_and(|span| span.start < log.began_at)
+    {
+        let text = violation.since(log.started_at);
+        return format!("{text} (before the faults; times count from the start of the clients)");
+    }
+    violation.since(log.began_at)
 }
 
 /// Returns the failure of the user's check, and the updates that the tool's store has lost.
@@ -307,13 +319,25 @@ fn loss_notices(log: &RunLog) -> Vec<LossNotice> {
     losses
 }
 
-fn process_pauses(log: &RunLog) -> Vec<Standstill> {
+/// Returns the periods in which a client could not receive the signal of a loss: it was paused, or
+/// got no processor. A running holder polls its lease, so a holder that noticed an expiry late has
+/// not run since the deadline.
+fn standstills(log: &RunLog) -> Vec<Standstill> {
+    let unscheduled = holds_by_client(log).filter_map(|(client, hold)| {
+        let noticed_at = hold.expiry_reported_at.or(hold.reported_end())?;
+        (noticed_at > hold.deadline).then(|| Standstill {
+            client: client_name(client),
+            from: hold.deadline,
+            until: noticed_at,
+        })
+    });
     client_pauses(log)
         .map(|(client, applied)| Standstill {
             client: client_name(client),
             from: applied.at,
             until: applied.healed_at.unwrap_or(log.ended_at),
         })
+        .chain(unscheduled)
         .collect()
 }
 

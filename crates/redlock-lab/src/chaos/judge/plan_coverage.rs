@@ -8,7 +8,7 @@ use redlock_testing::Nemesis;
 
 use super::super::plan::FaultOrigin;
 use super::super::run_log::{FailedWait, Hold, RunLog};
-use super::super::scenario::{Fault, FaultKind, Position, Scenario, Timing, fault_phase_end};
+use super::super::scenario::{Fault, FaultKind, Scenario, Timing, fault_phase_end};
 use super::service_coverage::{describe_untested_service, why_aim_missed};
 
 /// Describes each planned part of the run that did not take place, as a sentence without a full
@@ -82,14 +82,14 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
             *played.entry(repetition).or_default() += 1;
         }
     }
-    let mut what = fault.name.to_owned();
-    // Name the fault's line and column in the scenario file. The demo's faults come from no file.
-    if fault.position != Position::default() {
-        what = format!("{what} ({})", fault.position);
-    }
     let at = match fault.timing {
         Timing::Once { at } | Timing::Repeated { at, .. } => at,
         Timing::Random => Duration::ZERO,
+    };
+    let what = if fault.position.is_in_file() {
+        format!("{} ({})", fault.name, fault.position)
+    } else {
+        format!("{} at {at:?}", fault.name)
     };
     let acts = fault.action_count(scenario.nodes.len(), scenario.exposed_clients().len());
     let repetitions = played.len();

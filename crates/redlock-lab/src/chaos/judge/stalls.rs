@@ -19,6 +19,9 @@ use super::{Availability, Guarantees, nanos};
 const MARGIN: f64 = 1.5;
 /// A stall of this length prolongs the recovery period, until the stall has ended or is certain.
 const SUSPICIOUS: Duration = Duration::from_secs(2);
+/// A prolonged recovery period is at most this many times its planned length. A stall that begins at
+/// the planned end must have time to outlast the idle period of an outage by [`MARGIN`].
+const PROLONGATION_MAX: u32 = 3;
 /// The shortest deadlock. A timeout ends a deadlock, so this is below the `max_wait` of the
 /// scenario `service`.
 const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
@@ -64,8 +67,7 @@ pub(super) fn find_stalls(
     (length_of(&recovery.period) >= length).then(|| recovery.stalls(length))
 }
 
-/// Whether the recovery period can end at `now`. A beginning stall prolongs it, at most to twice
-/// its length.
+/// Whether the recovery period can end at `now`. A beginning stall prolongs it.
 pub(crate) fn is_recovery_decided(
     log: &RunLog,
     guarantees: &Guarantees,
@@ -78,7 +80,7 @@ pub(crate) fn is_recovery_decided(
     let recovery = Recovery::until(now, log, guarantees, scenario);
     match length_of(&recovery.period) {
         elapsed if elapsed < length => false,
-        elapsed if elapsed >= length * 2 => true,
+        elapsed if elapsed >= length * PROLONGATION_MAX => true,
         _ => recovery.suspects().is_empty() || !recovery.stalls(length).is_empty(),
     }
 }
@@ -204,7 +206,8 @@ impl<'a> Recovery<'a> {
         let last = self.overdue_hold(group)?;
         let text = format!(
             "the service used {} steadily, but stopped at {} although it is still running: look \
-             for a worker that has ended on an error, or pass --finite-work if its work has run out",
+             for a worker that hangs or has ended on an error, or pass --finite-work if its work \
+             has run out",
             group.name().escape_debug(),
             self.format_time(last.from),
         );
@@ -215,7 +218,7 @@ impl<'a> Recovery<'a> {
                 period,
                 text,
             },
-            precedent: group.intervals().map(|one| length_of(&one)).max()?,
+            precedent: group.intervals(self.log).map(|one| length_of(&one)).max()?,
         })
     }
 
@@ -242,7 +245,7 @@ impl<'a> Recovery<'a> {
                     self.awaited_lock(hold, &cycle, end)?.escape_debug(),
                 );
             }
-            text += " acquire locks in one order, or together with `multi`";
+            text += " acquire locks in one order, or together with `lock_all`";
             if until >= self.period.end {
                 text += "; leaked guards look the same";
             }

@@ -227,11 +227,37 @@ fn a_client_that_reaches_a_quorum_must_make_progress() {
     assert_eq!(waits(&[another_paused]).len(), 1);
 }
 
+/// The bug: a client got no processor across its deadline, and the lock was blamed.
+#[test]
+fn loss_is_not_late_if_the_holder_did_not_run() {
+    let why = "expired".into();
+    for end in [EventKind::Lost { why }, EventKind::Released] {
+        let mut log = run(1);
+        acquire(&mut log, 0, [0, 10, 3_000], 1);
+        say(&mut log, 0, 6_000, end);
+        assert_eq!(judged(&log).violations, []);
+    }
+}
+
+/// The bug: each time before the first fault was shown as 0.
+#[test]
+fn violation_during_startup_has_its_time() {
+    let mut log = run(1);
+    log.started_at = at(0);
+    log.began_at = at(9_000);
+    acquire(&mut log, 0, [0, 10, 3_000], 1);
+    say(&mut log, 0, 3_000, EventKind::Over);
+    say(&mut log, 0, 5_000, EventKind::Released);
+    let text = &wrong(&log)[0];
+    assert!(text.contains("at 3.000000 s"), "{text}");
+}
+
 #[test]
 fn losses_must_be_timely_and_final() {
     let told = |ms: u64, paused: Option<(u64, u64)>| {
         let mut log = run(1);
         acquire(&mut log, 0, [0, 10, 3_000], 1);
+        say(&mut log, 0, 3_010, EventKind::Over);
         say(
             &mut log,
             0,

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{ReportData, service, service_locks};
 use crate::chaos::event::resource_name;
-use crate::chaos::judge::RunVerdict;
+use crate::chaos::judge::{RunVerdict, describe_violation};
 use crate::chaos::plan::FaultAction;
 
 /// The version of the JSON format. Increment it when a field is removed or changes its meaning.
@@ -99,7 +99,7 @@ fn violations_as_json(data: ReportData<'_>, violations: &[Violation]) -> Vec<Val
         } else {
             Vec::new()
         };
-        let text = violation.since(data.log.began_at);
+        let text = describe_violation(violation, data.log);
         json!({ "kind": violation_kind_name(violation), "at": at, "holds": holds, "text": text })
     };
     violations.iter().map(value).collect()

@@ -98,6 +98,9 @@ fn notes(data: ReportData<'_>) -> Vec<String> {
             locks.len() - ROWS_MAX
         ));
     }
+    if locks.iter().map(|lock| lock.hits).sum::<usize>() > data.log.hits().count() {
+        notes.push("a fault counts once for each lock that its victim held".to_owned());
+    }
     if locks.iter().any(|lock| lock.takeovers == 0) {
         notes.push("a lock without takeovers was not tested against a stale holder".to_owned());
     }

@@ -101,7 +101,11 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     }
     match judgement.verdict() {
         RunVerdict::Clean => {
-            text.push_str("CLEAN: no guarantee of the lock was violated\n");
+            text.push_str("CLEAN: no guarantee of the lock was violated");
+            if !log.service.instances.is_empty() {
+                text.push_str(", and no bug of your service was found");
+            }
+            text.push('\n');
             return text;
         }
         RunVerdict::Inconclusive => {

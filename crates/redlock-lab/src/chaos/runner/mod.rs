@@ -56,8 +56,8 @@ pub(crate) struct Setup {
     pub(crate) history: Option<PathBuf>,
     /// The user's service, which starts before the fault phase and runs to the end of the run.
     pub(crate) service: ServiceSetup,
-    /// How long the faults wait for the service's first lock.
-    pub(crate) start_timeout: Duration,
+    /// The user's time limit for the service's first lock.
+    pub(crate) start_timeout: Option<Duration>,
     pub(crate) output: OutputWriter,
 }
 
@@ -395,6 +395,9 @@ impl<'a> Runner<'a> {
             ServiceEvent::Output { source, line } => {
                 self.setup.output.write(source, &line, &self.log);
                 self.log.service.handle_output(source, line);
+            }
+            // The service keeps working during the check, which is not a part of the run.
+            ServiceEvent::Command { at, .. } if self.log.ended_at > 0 && at > self.log.ended_at => {
             }
             ServiceEvent::Command { node, command, at } => {
                 let sender = command.client;

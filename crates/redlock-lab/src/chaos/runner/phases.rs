@@ -9,12 +9,15 @@ use super::Runner;
 
 /// How long clients may take to connect at startup.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the faults wait for the service's first lock without `--start-timeout`. They then begin
+/// anyway, because the service may lock rarely, or in a way that the tool cannot observe.
+const FIRST_LOCK_WAIT: Duration = Duration::from_secs(60);
 /// How often the service's recovery is examined. Each examination reads all holds.
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Runner<'_> {
     /// Starts the service once the clients are ready, and begins the fault phase once the service
-    /// has acquired a lock or its time is up.
+    /// has acquired a lock or the wait for it is over.
     pub(super) async fn advance_startup(&mut self) -> Result<(), Failure> {
         if let Some(unready) = self.log.why_not_ready() {
             // Allow for a quarantine: nodes that were not declared new (as by `redlock init`)
@@ -33,9 +36,20 @@ impl Runner<'_> {
             return Err(failure);
         }
         let started_at = *self.log.service.started_at.get_or_insert_with(clock::now);
-        if !self.log.service.is_starting() || clock::since(started_at) >= self.setup.start_timeout {
-            self.log.began_at = clock::now();
+        let limit = self.setup.start_timeout.unwrap_or(FIRST_LOCK_WAIT);
+        if self.log.service.is_starting() && !limit.is_zero() {
+            if clock::since(started_at) < limit {
+                return Ok(());
+            }
+            if self.setup.start_timeout.is_some() {
+                self.log.abort_reasons.push(format!(
+                    "the service acquired no lock within the --start-timeout of {limit:?}; it must \
+                     connect to REDLOCK_NODES and get work to do"
+                ));
+                return Ok(());
+            }
         }
+        self.log.began_at = clock::now();
         Ok(())
     }
 

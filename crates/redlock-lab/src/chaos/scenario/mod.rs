@@ -218,6 +218,24 @@ impl Scenario {
         scenario.with_faults_excluded(&given.without)
     }
 
+    /// Removes and describes the faults that are not aimed and begin too late for this run. A short
+    /// run of the scenario `service` thus gives a verdict on its aimed faults.
+    pub(crate) fn remove_late_unaimed_faults(&mut self) -> Vec<String> {
+        let end = fault_phase_end(self.duration);
+        let mut removed = Vec::new();
+        self.faults.retain(|fault| match fault.timing {
+            Timing::Once { at } | Timing::Repeated { at, .. }
+                if at >= end && fault.aim.is_none() =>
+            {
+                let name = fault.name;
+                removed.push(format!("{name} at {at:?}, which needs a longer --duration"));
+                false
+            }
+            Timing::Once { .. } | Timing::Repeated { .. } | Timing::Random => true,
+        });
+        removed
+    }
+
     /// Marks the faults with these names as excluded. They still take part in planning, so that a
     /// seed produces the same plan for all other faults.
     fn with_faults_excluded(self, without: &[String]) -> Result<Self, Failure> {

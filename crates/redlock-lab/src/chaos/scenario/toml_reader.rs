@@ -22,6 +22,14 @@ pub(crate) struct Position {
     column: usize,
 }
 
+impl Position {
+    /// Whether the position is in a file that the user can open. The faults of the demo and of the
+    /// built-in scenarios are not.
+    pub(crate) fn is_in_file(&self) -> bool {
+        !self.file.is_empty() && super::BUILT_IN.iter().all(|(name, _)| *name != self.file)
+    }
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)

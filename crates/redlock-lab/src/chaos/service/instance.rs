@@ -12,10 +12,10 @@ use redlock_testing::{ClientContainer, ClientFault, ClusterError};
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
-use super::ServiceEvent;
 use super::environment::Environment;
 use super::log::Source;
 use super::process_tree::ProcessTree;
+use super::{ServiceEvent, describe_exit};
 use crate::chaos::launcher::Request;
 
 /// How long a command may take to exit after SIGTERM.
@@ -173,7 +173,7 @@ impl Instance {
             // The runner has reported an earlier exit.
             Some(_) if earlier_status.is_some() => Ok(()),
             Some(status) if status.success() || Exit::of_command(status) == terminated => Ok(()),
-            Some(status) => Err(format!("exited with {status}")),
+            Some(status) => Err(describe_exit(status)),
         }
     }
 

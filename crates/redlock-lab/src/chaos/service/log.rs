@@ -65,7 +65,7 @@ pub(crate) enum CheckOutcome {
     /// The run ended before the faults began.
     NotRun,
     Passed,
-    /// Holds a phrase about the command, such as "ended with exit status: 1".
+    /// Holds a phrase about the command, such as "exited with code 1".
     Failed(String),
 }
 

@@ -13,6 +13,8 @@ mod source;
 use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -155,7 +157,7 @@ impl Service {
             };
             log.service.instances[number].exited_at.get_or_insert(now);
             if !status.success() {
-                let error = format!("{} exited with {status}", self.describe(instance));
+                let error = format!("{} {}", self.describe(instance), describe_exit(status));
                 if !log.errors.contains(&error) {
                     log.errors.push(error);
                 }
@@ -225,7 +227,7 @@ impl Service {
         self.commands.lock().await.push(tree);
         match status {
             Some(status) if status.success() => Ok(()),
-            Some(status) => Err(format!("exited with {status}")),
+            Some(status) => Err(describe_exit(status)),
             None => Err(format!("did not exit within {COMMAND_TIMEOUT:?}")),
         }
     }
@@ -237,6 +239,14 @@ impl Service {
             Some(program) => format!("{} ({program})", instance.name()),
             None => instance.name(),
         }
+    }
+}
+
+/// Describes the end of a command, as a phrase about the command.
+fn describe_exit(status: ExitStatus) -> String {
+    match status.signal() {
+        Some(signal) => format!("was killed by signal {signal}"),
+        None => format!("exited with code {}", status.code().unwrap_or_default()),
     }
 }
 

@@ -107,6 +107,57 @@ fn idle_service_is_reported_unless_it_has_exited_or_declared_finite_work() {
     assert_eq!(scene.stalls(), []);
 }
 
+/// The bug: a slow worker that died on the first fault had too few releases to be judged.
+#[test]
+fn worker_that_dies_after_three_locks_is_reported() {
+    let mut scene = Scene::new();
+    for time in [500, 1_500, 2_500] {
+        scene.work(time..time + 1);
+    }
+    assert_eq!(scene.stalls(), [StallKind::Idle; 2]);
+}
+
+/// The bug: the workers died, a kill revived them, and they died again. The first death counted as
+/// a normal idle period, which excused the second.
+#[test]
+fn idle_period_that_a_restart_ended_is_no_precedent() {
+    let mut scene = Scene::new();
+    scene.work(0..5_000);
+    for client in [1, 2] {
+        let fault = ClientFault::Kill;
+        let kill = FaultAction::Client { client, fault };
+        hit(&mut scene.log, kill, 28_000, 29_000);
+    }
+    scene.work(30_000..35_000);
+    assert_eq!(scene.stalls(), [StallKind::Idle; 2]);
+}
+
+/// The bug: the migrations of several processes added up to steady use.
+#[test]
+fn migration_at_each_start_is_no_stall() {
+    let mut scene = Scene::new();
+    for time in [0, 4_000, 8_000] {
+        scene.work(time..time + 1_000);
+        for client in [1, 2] {
+            let fault = ClientFault::Kill;
+            let kill = FaultAction::Client { client, fault };
+            hit(&mut scene.log, kill, time + 1_000, time + 1_500);
+        }
+    }
+    assert_eq!(scene.stalls(), []);
+}
+
+/// The bug: the recovery period ended before a late hang had outlasted the gap of an outage.
+#[test]
+fn late_hang_after_a_long_outage_is_reported() {
+    let mut scene = Scene::new();
+    scene.work(0..20_000);
+    scene.work(30_000..47_000);
+    let end = (50_000..).step_by(500).find(|time| scene.is_decided(*time));
+    scene.log.ended_at = at(end.unwrap());
+    assert_eq!(scene.stalls(), [StallKind::Idle; 2]);
+}
+
 #[test]
 fn leader_with_a_standby_is_no_stall_despite_rollbacks_in_a_partition() {
     let mut scene = Scene::new();

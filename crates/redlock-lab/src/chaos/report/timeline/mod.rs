@@ -14,6 +14,7 @@ pub(super) use self::instances::LockRows;
 use super::ReportData;
 use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
+use crate::chaos::judge::describe_violation;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, HoldEnd, RunLog};
 use crate::chaos::scenario::ClientFault;
@@ -333,7 +334,7 @@ impl Timeline<'_> {
             let Some(span) = violation.span() else {
                 continue;
             };
-            let title = tooltip(&violation.since(self.data.log.began_at));
+            let title = tooltip(&describe_violation(violation, self.data.log));
             let (x, width) = self.x_and_width(span.start, span.end);
             let middle = x + width / 2.0;
             let line = format!("class=\"violation\" d=\"M{middle:.1} {TOP}V{bottom:.1}\"");
