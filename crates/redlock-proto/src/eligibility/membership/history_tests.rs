@@ -40,28 +40,33 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn documented_maintenance_never_stops_locking(history in histories()) {
+    fn maintenance_never_stops_locking_for_jobs(history in histories(Workload::OnlyJobs)) {
+        check(&history)?;
+    }
+
+    #[test]
+    fn maintenance_never_stops_locking_for_services(history in histories(Workload::ServiceAndJobs)) {
         check(&history)?;
     }
 }
 
 /// `make test` checks the same histories for every commit, and a longer search draws new ones.
+/// Each workload gets half of them.
 fn config() -> ProptestConfig {
     match std::env::var("HISTORIES") {
-        Ok(count) => ProptestConfig::with_cases(count.parse().unwrap()),
+        Ok(count) => ProptestConfig::with_cases(count.parse::<u32>().unwrap().div_ceil(2)),
         Err(_) => ProptestConfig {
             rng_seed: RngSeed::Fixed(0),
-            ..ProptestConfig::with_cases(HISTORIES)
+            ..ProptestConfig::with_cases(HISTORIES / 2)
         },
     }
 }
 
-fn histories() -> impl Strategy<Value = History> {
+fn histories(workload: Workload) -> impl Strategy<Value = History> {
     let nodes = select(&[3, 1, 5][..]);
-    let workload = select(&[Workload::OnlyJobs, Workload::ServiceAndJobs][..]);
     let operation = (select(&Operation::ALL[..]), any::<u32>());
     let operations = prop::collection::vec(operation, 2..=OPERATIONS_MAX);
-    (nodes, workload, operations).prop_map(|(nodes, workload, operations)| {
+    (nodes, operations).prop_map(move |(nodes, operations)| {
         let mut history = History::new(nodes, workload);
         for (operation, choices) in operations {
             history.append(operation, choices);
