@@ -1,4 +1,4 @@
-# `make` lists what there is. Arguments of demo and bench: make demo ARGS="--help"
+# `make` lists what there is. Arguments of demo, test and bench: make demo ARGS="--help"
 
 ARGS ?=
 CARGO ?= cargo
@@ -41,7 +41,7 @@ quick: ## run the unit tests and small models of the protocol; needs no server, 
 	$(CARGO) test --locked -p redlock-proto -p redlock-resp
 
 test: setup ## run the tests that every change must pass, against real servers; about 15 minutes the first time
-	$(DEFAULT_SIGNALS) $(CARGO) test --no-fail-fast $(TESTED)
+	$(DEFAULT_SIGNALS) $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
 
 # Redis 8.4 and Valkey 9 release a lock with a native command, which older servers lack.
 CORE_CONTRACT := common_cases:: faults:: leaks:: runtimes:: server_variants:: token_lock:: waiting::

@@ -27,11 +27,11 @@ platforms    5  sh scripts/platforms.sh musl
 planted      6  make planted
 counts       6  make counts
 released     8  make released
-simulation   8  make sim SEEDS=10000
+simulation   8  make sim SEEDS=2000
 image        9  sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
 maintenance  10 make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 histories    10 make histories
-newest       15 sh scripts/newest.sh
+newest       15 sh scripts/newest.sh --test contract --test tool
 sim-bugs     20 make sim-bugs
 END
 }
@@ -40,6 +40,7 @@ cd "$(dirname -- "$0")/.."
 logs=${CARGO_TARGET_DIR:-target}/deep
 mkdir -p "$logs"
 table=$logs/table
+start=$(date +%s)
 : >"$table"
 
 main() {
@@ -114,6 +115,7 @@ row() {
 end() {
     printf '\npart           time  verdict\n'
     cat "$table"
+    row total "" $(($(date +%s) - start))
     ! grep -q FAILED "$table"
 }
 

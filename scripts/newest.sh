@@ -1,6 +1,6 @@
 #!/bin/sh
 # Tests a copy of this checkout with the newest dependencies that Cargo.toml allows: those that a new user gets. Warnings that
-# they bring are errors.
+# they bring are errors. Arguments go to `cargo test`, for example `--test contract`.
 set -eu
 
 cd "$(dirname -- "$0")/.."
@@ -12,7 +12,8 @@ main() {
     share_one_version
     cd "$copy"
     cargo update
-    exec make test CARGO_TARGET_DIR="$copy/target" RUSTFLAGS="-D warnings"
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    exec make test ARGS="$*" CARGO_TARGET_DIR="$copy/target" RUSTFLAGS="-D warnings"
 }
 
 # A program and the library share types and globals only where both have one version of a crate. The library reports to two
@@ -47,4 +48,4 @@ END
     }
 }
 
-main
+main "$@"
