@@ -42,7 +42,7 @@ pub(crate) fn scenario(text: &str) -> Scene {
 const CUT: &str = "duration = \"4s\"\n[[fault]]\nnemesis = \"cut\"\nclients = 1\nfor = \"1s\"\n";
 
 #[test]
-fn a_short_run_with_everything_is_clean_and_leaves_a_report() {
+fn a_short_random_run_is_clean_and_writes_a_self_contained_report() {
     let scene = Scene::new(1);
     let ended = chaos(&scene, "--duration 10s --clients 4 --seed 3 --report .");
     let command =
@@ -115,7 +115,7 @@ fn violations_under_a_broken_assumption_are_reported_separately() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn an_interrupted_run_has_a_verdict() {
+fn a_run_interrupted_before_its_last_fault_is_inconclusive() {
     let scene = Scene::new(1);
     let chaos = start(
         &scene,
@@ -322,7 +322,7 @@ fn built_in_scenarios_are_listed() {
 }
 
 #[test]
-fn gates_for_ci_and_the_user_s_own_program() {
+fn low_availability_or_a_failing_user_program_fails_the_run() {
     // Nobody can have a lock for a while.
     let outage = "nemesis = \"cut\"\nnodes = \"all\"\nat = \"500ms\"\nfor = \"1500ms\"\n";
     // And nobody holds one for long, while the other one has yet to connect.
@@ -357,7 +357,7 @@ fn gates_for_ci_and_the_user_s_own_program() {
 /// The bugs: the clients had to agree with the nodes to which the service changes, and a `ttl` above the scenario's
 /// `max_ttl` was refused.
 #[test]
-fn the_settings_say_how_many_local_nodes_there_are_and_which_quorum_is_judged() {
+fn local_node_count_and_quorum_come_from_the_settings_file() {
     let settings = "[settings]\nmax_ttl = \"3s\"";
     let fault = "[[fault]]\nnemesis = \"script-flush\"";
     let scene = scenario(&format!("duration = \"2s\"\n{settings}\n{fault}\n"));

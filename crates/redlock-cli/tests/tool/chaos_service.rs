@@ -235,7 +235,7 @@ fn a_service_that_held_no_lock_during_a_fault_has_not_been_tested() {
 
 /// The settings file is that of a real service, whose secrets this machine does not have.
 #[test]
-fn the_service_and_the_commands_get_the_settings_without_the_login_of_other_nodes() {
+fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
     let fault = "[[fault]]\nnemesis = \"command\"\nnodes = [1]\nfor = \"2s\"\n\
                  run = \"until [ -e holds ]; do sleep 0.1; done; echo broke $REDLOCK_VICTIM\"\nundo = \"echo mended\"\n";
     let scene = scenario(&format!(
