@@ -16,23 +16,23 @@ parts() {
     cat <<'END'
 alerts       1  sh scripts/alerts.sh
 deny         1  sh scripts/deny.sh
-stores       3  sh scripts/stores.sh
-recovery     3  make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
-features     3  make features
-shop         4  make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
+stores       4  sh scripts/stores.sh
+recovery     4  make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+features     4  make features
+counts       4  make counts
+shop         5  make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  make schedules
 fuzz         5  make fuzz
-docker       5  make docker-test
 platforms    5  sh scripts/platforms.sh musl
 planted      6  make planted
-counts       6  make counts
-released     8  make released
-simulation   8  make sim SEEDS=2000
-image        9  sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
+simulation   6  make sim SEEDS=2000
+image        6  sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
+docker       8  make docker-test
 maintenance  10 make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 histories    10 make histories
-newest       15 sh scripts/newest.sh --test contract --test tool
-sim-bugs     20 make sim-bugs
+newest       10 sh scripts/newest.sh --test contract --test tool
+sim-bugs     10 make sim-bugs
+released     14 make released
 END
 }
 
