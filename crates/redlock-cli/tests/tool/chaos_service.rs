@@ -143,7 +143,7 @@ fn locks_during_the_check_are_not_counted() {
 
 /// Takes a lock steadily, and then keeps it while another process waits.
 const LEAK: &str = "
-for _ in $(seq 14); do redlock run lock:x -- sleep 0.2; done
+for _ in $(seq 6); do redlock run lock:x -- sleep 0.6; done
 redlock run lock:x -- sh -c 'touch leaked; exec sleep 600' &
 until [ -e leaked ]; do sleep 0.1; done
 exec redlock run --wait 10m lock:x -- true

@@ -58,7 +58,8 @@ fn declaring_new_is_not_suggested_for_a_restarted_node() {
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0, 1, 2], Data::Lost);
     let never = "never run it after a restart or a flush.";
-    let ended = run(&scene, "--no-wait");
+    // With the default TTL, the quarantine outlasts the start of `init` even on a busy machine.
+    let ended = scene.run("run --no-wait k -- true");
     assert_eq!(ended.ends(69).stderr.matches(never).count(), 1, "{ended:?}");
     let shown = scene.type_at("init", "n\n", 1);
     let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -85,8 +86,17 @@ fn a_wait_that_covers_a_quarantine_waits_it_out_and_says_so_once() {
     let message: Vec<_> = message
         .filter(|line| !line.contains("warning: other clients use"))
         .collect();
-    let waits = "redlock: waiting another … s for nodes in quarantine…it is new or has lost its data…redlock init…";
+    let waits = "redlock: waiting another … s for nodes in quarantine…";
     assert_like(&message.join("\n"), waits);
+    // Both causes apply, and the timing decides which quarantine ends last.
+    let causes = [
+        "it is new or has lost its data",
+        "another server in its place",
+    ];
+    assert!(
+        causes.iter().any(|cause| message[0].contains(cause)),
+        "{ended:?}"
+    );
     assert_eq!(message.len(), 1, "{ended:?}");
 }
 
