@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_client_is_told_why_nothing_was_charged() -> anyhow::Result<()> {
+    async fn a_charge_returns_409_on_contention_and_503_on_an_outage() -> anyhow::Result<()> {
         let cluster = InProcessCluster::new();
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let service = Service::new(cluster.connect().await, metrics)?;

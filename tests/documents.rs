@@ -141,7 +141,7 @@ fn pages_and_headings_referenced_in_sources_exist() {
 }
 
 #[test]
-fn references_are_parsed_correctly() {
+fn documentation_references_are_extracted_from_source_text_and_resolved() {
     let text = r##"
         /// See `docs/nodes.md`, "Changing the
         /// nodes".

@@ -136,7 +136,7 @@ async fn run_reports_the_full_error_chain_of_its_body() {
 
 /// The bug: the README promised one error, and `?` refused those of `ready` and `run`.
 #[tokio::test(start_paused = true)]
-async fn ready_error_converts_to_the_common_error() {
+async fn ready_error_converts_to_lock_error() {
     async fn start(redlock: &Redlock) -> Result<(), LockError> {
         redlock.ready(WAIT).await?;
         Ok(())
@@ -153,7 +153,7 @@ async fn ready_error_converts_to_the_common_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_error_converts_to_the_common_error() {
+async fn run_error_converts_to_lock_error() {
     async fn run(
         redlock: &Redlock,
         name: &str,
@@ -178,7 +178,7 @@ async fn run_error_converts_to_the_common_error() {
 /// The bug: a worker tried once by `max_wait(ZERO).run(..)`, got `Timeout` where it matched
 /// `Contended`, and threw messages away.
 #[tokio::test(start_paused = true)]
-async fn a_single_attempt_reports_contention() {
+async fn try_run_reports_contention_for_mutex_multi_rwlock_and_semaphore() {
     let (_cluster, redlock) = service().await;
     let index = redlock.rwlock("taken").unwrap();
     let exports = redlock.semaphore("exports", 1).unwrap();
@@ -266,7 +266,7 @@ fn an_error_says_when_to_try_again() {
 
 /// The bug: blocking work under `run_flat` wrote on after the loss, because nothing interrupts a thread.
 #[tokio::test]
-async fn each_step_of_long_work_can_check_for_a_loss() {
+async fn lease_check_fails_after_a_loss_or_a_release() {
     let (cluster, redlock) = service().await;
     let guard = redlock
         .mutex("free")

@@ -112,7 +112,7 @@ fn named_after(code: &str, path: &str) -> BTreeSet<String> {
 /// These modules name only `connection/`, the errors and the basic types. The tests of the
 /// multiplexer may use the commands of locks.
 #[test]
-fn lower_node_modules_do_not_depend_on_locks() {
+fn connection_multiplexer_and_transport_import_no_higher_modules() {
     let node = source_dir().join("node");
     for module in ["connection", "multiplexer", "transport"] {
         let files = match module {
@@ -198,7 +198,7 @@ fn the_protocol_has_no_shared_state_and_no_io() {
 }
 
 #[test]
-fn layer_check_can_fail() {
+fn import_scanner_finds_crate_paths_and_ignores_comments() {
     assert_eq!(
         named_parts("use crate::{node::Node, types::Ttl};\nuse crate::lock::Guard;"),
         ["{node", "lock"]

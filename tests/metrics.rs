@@ -165,7 +165,7 @@ async fn recorded_metrics_match_stats() {
 /// The bug: with an exporter for another version of `metrics` than ours, the page was empty,
 /// without an error. Both exporters must show the same metrics.
 #[tokio::test]
-async fn exporters_of_both_versions_in_use_have_the_same_metrics() {
+async fn both_versions_of_the_metrics_crate_export_the_same_series() {
     let newer = PrometheusBuilder::new().build_recorder();
     let older = Older::new().build_recorder();
     let newer_page = newer.handle();
@@ -197,7 +197,7 @@ async fn exporters_of_both_versions_in_use_have_the_same_metrics() {
 
 /// The bug: such a node did not appear in the metrics at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_never_reached_is_reported_as_disconnected() {
+async fn connected_gauge_is_zero_for_every_node_before_the_first_connection() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let page = recorder.handle();
     let cluster = LocalCluster::start(3).unwrap();

@@ -6,7 +6,7 @@
 use std::process::Command;
 
 #[test]
-fn held_locks_are_measured_and_none_is_lost() {
+fn held_locks_benchmark_reports_renewals_and_no_lost_lock() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_held_locks"));
     let output = command
         .args(["--locks", "500", "--ttl", "2s", "--seconds", "2"])

@@ -14,7 +14,7 @@ use redlock_quorum::testing::LocalCluster;
 const CYCLES: u32 = 500;
 
 #[tokio::test]
-async fn replays_send_the_commands_of_the_library() {
+async fn benchmark_baselines_send_the_same_commands_as_the_library() {
     let cluster = LocalCluster::start(1).unwrap();
     for (side, replay) in REPLAYS {
         let expected = calls_per_cycle(&cluster, side).await;

@@ -87,7 +87,7 @@ fn story(name: &str, parts: &[&str]) -> String {
 /// A holder that was stopped for longer than its lease writes between the next holder's read and
 /// its write. Only a store whose reads stamp refuses that write.
 #[test]
-fn a_holder_that_wakes_up_late_is_refused_by_its_token() {
+fn fenced_storage_example_refuses_a_stale_write_only_if_reads_stamp() {
     let parts = [
         "first:  I write. Where reads stamp too: REFUSED; where only writes stamp: accepted.",
         "Where reads stamp too: 1 accepted, balance 90: correct.",
@@ -98,7 +98,7 @@ fn a_holder_that_wakes_up_late_is_refused_by_its_token() {
 
 /// The example itself checks the instances' exits, the locks, and the vacancies of the leadership.
 #[test]
-fn a_rolling_deploy_loses_no_lock_and_hands_the_leadership_over() {
+fn rolling_deploy_example_reports_no_lost_or_shared_lock() {
     story("rolling_deploy", &["no lock was lost or shared"]);
 }
 

@@ -7,7 +7,7 @@ fn three() -> RedlockBuilder {
 }
 
 #[test]
-fn defaults_are_consistent() {
+fn three_nodes_default_to_a_quorum_of_two_and_a_min_validity_of_2500_ms() {
     let settings = three().settings_or_first_error().unwrap();
     assert_eq!(
         (

@@ -121,7 +121,7 @@ fn every_error_is_in_the_table_of_messages() {
 }
 
 #[test]
-fn a_quarantine_is_reported_only_if_it_prevents_a_quorum() {
+fn no_quorum_error_reports_the_time_until_ending_quarantines_restore_a_quorum() {
     let quarantined = |left| {
         let left = Duration::from_secs(left);
         NodeVote::Unknown(NodeFailure::Quarantined {

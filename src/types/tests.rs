@@ -1,6 +1,6 @@
 use super::*;
 
 #[test]
-fn secrets_do_not_print() {
+fn a_secret_is_masked_in_debug_output() {
     assert_eq!(format!("{:?}", Secret::new("hunter2".into())), "***");
 }

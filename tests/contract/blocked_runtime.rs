@@ -87,7 +87,7 @@ async fn other_tasks_keep_their_locks_beside_one_that_blocks_its_thread() {
 
 /// The bug: renewals asked for a whole TTL until the last moment.
 #[tokio::test]
-async fn the_keys_of_a_job_that_hangs_end_with_max_hold() {
+async fn keys_expire_at_max_hold_while_the_holder_blocks_the_runtime() {
     let cluster = servers(3);
     let max_hold = TTL * 3 / 2;
     let lock = renewing_client(&cluster).await.lock(KEY).max_hold(max_hold);
@@ -101,7 +101,7 @@ async fn the_keys_of_a_job_that_hangs_end_with_max_hold() {
 
 /// The bug: the loss blamed the process, although the node had refused the watchdog's connection.
 #[tokio::test]
-async fn a_loss_says_that_the_node_has_too_many_clients() {
+async fn a_loss_on_a_blocked_runtime_reports_that_the_node_is_at_maxclients() {
     let cluster = servers(1);
     let guard = hold(&renewing_client(&cluster).await).await;
     run(&cluster, 0, &["CONFIG", "SET", "maxclients", "1"]);

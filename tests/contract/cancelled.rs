@@ -76,7 +76,7 @@ async fn a_dropped_head_passes_its_notification_to_another_process() {
 /// client out of the queue could be sent after the registration of the next waiter, which then
 /// slept although the lock was free.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiter_arriving_as_the_last_one_leaves_is_registered() {
+async fn a_waiter_arriving_as_the_last_one_cancels_is_notified_of_the_release() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;

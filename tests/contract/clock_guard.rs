@@ -95,7 +95,7 @@ async fn clocks_stepped_in_turn_allow_no_second_holder() {
 /// mistook the jump for a pause of its own clock, and acquired the lock at once, unnoticed by the
 /// holder.
 #[tokio::test(flavor = "multi_thread")]
-async fn clocks_stepped_together_allow_no_second_holder() {
+async fn stepping_all_clocks_invalidates_the_guard_before_another_client_acquires() {
     for down in [None, Some(2)] {
         let cluster = &nodes(3);
         let first = client(cluster).await;

@@ -177,7 +177,7 @@ async fn slot_migration_suspends_the_vote_even_if_reverted() {
 
 /// A firewall admits only the first of the two ports of ElastiCache Serverless.
 #[tokio::test(flavor = "multi_thread")]
-async fn error_names_the_closed_port_of_a_second_member() {
+async fn no_quorum_error_names_the_address_of_an_unreachable_cluster_member() {
     let mut service = Emulated::start(Profile::reporting("redis_mode:cluster")).await;
     let port = service.close_replica_port().await;
     let redlock = client_of([&service.url]).await;

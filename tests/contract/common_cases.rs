@@ -22,8 +22,8 @@ cases!(
     a_dropped_wait_leaves_no_key: two_paused multi writer slot leader clusters clusters_multi clusters_writer clusters_slot;
     a_contended_attempt_leaves_no_key: four two_paused multi writer slot leader;
     an_attempt_without_a_quorum_leaves_no_key: four one_dead multi writer slot;
-    an_attempt_does_not_block_the_next: two_paused multi writer slot leader;
-    a_lease_is_restored_and_its_loss_is_reported: multi writer slot leader;
+    keys_of_a_too_late_attempt_do_not_block_the_next_attempt: two_paused multi writer slot leader;
+    a_deleted_key_is_restored_and_a_takeover_is_reported_as_a_loss: multi writer slot leader;
     a_lease_ends_and_is_not_revived: one multi writer slot leader;
     extending_after_the_keys_are_gone_reports_a_loss: two_paused multi writer slot leader;
     an_extension_never_shortens: multi writer slot leader;
@@ -31,7 +31,7 @@ cases!(
     a_key_of_another_type_is_contention_and_left_alone: multi writer slot leader;
     a_cancelled_wait_ends_at_once: two_paused multi writer slot;
     max_wait_is_respected_and_the_error_has_the_cause: one two_paused;
-    five_tries_are_five: multi writer slot;
+    fixed_retry_of_five_makes_exactly_five_attempts: multi writer slot;
 );
 
 async fn one_owner_at_a_time(world: World) {
@@ -143,7 +143,7 @@ async fn an_attempt_without_a_quorum_leaves_no_key(world: World) {
 /// node-redlock: an attempt takes the keys of the previous attempt for another owner's, although nobody
 /// contends. The bug: the release took a detour, and the next `SET` overtook it. The attempt was denied by
 /// the keys of its predecessor, and reported another owner.
-async fn an_attempt_does_not_block_the_next(world: World) {
+async fn keys_of_a_too_late_attempt_do_not_block_the_next_attempt(world: World) {
     let floor = Duration::from_secs(5);
     let redlock = world.builder().clock_drift_floor(floor);
     let mutex = world.of(&redlock.connect().await.unwrap(), "job");
@@ -164,7 +164,7 @@ async fn an_attempt_does_not_block_the_next(world: World) {
 }
 
 /// A node that has lost the key gets it again. Then another owner takes it on a quorum of nodes.
-async fn a_lease_is_restored_and_its_loss_is_reported(world: World) {
+async fn a_deleted_key_is_restored_and_a_takeover_is_reported_as_a_loss(world: World) {
     let redlock = world.builder().keep_alive(true).connect().await.unwrap();
     // Longer than a pause of the machine between two renewals.
     let ttl = Duration::from_secs(6);
@@ -352,7 +352,7 @@ async fn max_wait_is_respected_and_the_error_has_the_cause(world: World) {
 }
 
 /// rslock, node-redlock and redlock-universal make one attempt more than configured.
-async fn five_tries_are_five(world: World) {
+async fn fixed_retry_of_five_makes_exactly_five_attempts(world: World) {
     world.plant_everywhere("job");
     let pause = Duration::from_millis(30);
     let attempts = || {

@@ -11,7 +11,7 @@ use crate::support::{
 const KEY: &str = "job";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_finishes_its_work_and_a_follower_stops() {
+async fn drain_lets_the_leader_finish_and_fails_a_follower_with_shut_down() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let lead = || {
@@ -38,7 +38,7 @@ async fn a_leader_finishes_its_work_and_a_follower_stops() {
 
 /// The end of a runtime normally releases all locks.
 #[test]
-fn the_keys_of_an_abandoned_lock_outlast_its_guard_and_its_runtime() {
+fn a_lock_abandoned_by_a_drain_timeout_keeps_its_key_after_shutdown() {
     let cluster = servers(1);
     let token = runtime().block_on(async {
         let redlock = client(&cluster).await;

@@ -19,7 +19,7 @@ use crate::waiting::ends_empty;
 
 /// The bug: "gave up after waiting 0ns".
 #[tokio::test(start_paused = true)]
-async fn a_campaign_that_gives_up_says_how_long_it_has_waited() {
+async fn a_campaign_timeout_reports_the_configured_max_wait() {
     let redlock = InProcessCluster::new().connect().await;
     let leader = redlock.election("job").unwrap().campaign().await;
     let wait = Duration::from_secs(10);
@@ -58,7 +58,7 @@ async fn changed(watch: &mut LeaderWatch) -> Option<Leader> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_reports_its_identity_and_start_time() {
+async fn leader_query_reports_value_term_and_start_or_else_vacant_or_unknown() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let another = client(&cluster).await;
@@ -190,7 +190,7 @@ async fn watchers_see_the_terms_in_order() {
 
 /// The bug: a client of both lists said that nobody led, and `redlock break` then let a second leader in.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_is_known_while_the_nodes_change() {
+async fn a_client_with_next_nodes_sees_the_leader_elected_on_the_old_list() {
     let cluster = servers(5);
     let urls = cluster.urls();
     let leader = client_of(&urls[..3]).await;
@@ -206,7 +206,7 @@ async fn a_leader_is_known_while_the_nodes_change() {
 /// Two of three nodes lose their data. The bug: until the leader had restored its keys, other
 /// clients saw no leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn state_loss_is_not_reported_as_no_leader() {
+async fn leader_is_unknown_after_a_majority_of_nodes_lose_their_data() {
     let cluster = servers(3);
     let leader = client(&cluster).await;
     let asks = client(&cluster).await;

@@ -94,7 +94,7 @@ async fn works(server: &Emulated, builder: RedlockBuilder) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dragonfly_works_with_the_setting() {
+async fn dragonfly_works_only_if_lost_writes_are_allowed() {
     let server = Emulated::start(DRAGONFLY).await;
     needs_the_setting(&server, "run_id").await;
     works(&server, allowing(&server)).await;
@@ -115,14 +115,14 @@ async fn dragonfly_runs_fenced_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redis_cloud_with_one_shard_works_with_the_setting() {
+async fn redis_cloud_with_one_shard_works_only_if_lost_writes_are_allowed() {
     let server = Emulated::start(REDIS_CLOUD).await;
     needs_the_setting(&server, "master_replid").await;
     works(&server, allowing(&server)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elasticache_serverless_works_if_eviction_is_allowed_too() {
+async fn elasticache_serverless_works_only_if_lost_writes_and_eviction_are_allowed() {
     let server = Emulated::start(ELASTICACHE_SERVERLESS).await;
     needs_the_setting(&server, "master_replid").await;
     let failure = refusal(allowing(&server)).await;
@@ -145,7 +145,7 @@ async fn the_emulation_refuses_the_undeclared_keys_of_the_default_dialect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_setting_admits_an_unsafe_service() {
+async fn redis_6_0_upstash_garnet_and_replicas_are_refused_despite_dangerous_settings() {
     let azure_cache =
         "redis_version:6.0.14 redis_mode:standalone role run_id master_replid maxmemory";
     let upstash = "upstash_version:1.19.4 redis_version:8.4.0 redis_mode:standalone maxmemory:1";
@@ -208,7 +208,7 @@ async fn no_setting_overrides_a_failed_compatibility_test() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_with_and_without_the_facts_share_locks_and_the_record() {
+async fn clients_seeing_full_and_partial_server_info_share_locks_and_the_node_record() {
     let server = Emulated::start(DRAGONFLY).await;
     let direct = client_of(server.server.urls()).await;
     let process = || {

@@ -74,7 +74,7 @@ async fn a_failed_extension_does_not_shorten_the_lease() {
 /// The bug: a reply that arrived after an extension was decided was ignored. When another node then
 /// lost its data, the lock was given up, although a quorum had it and would have extended it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_answer_to_an_extension_counts() {
+async fn a_late_extension_reply_lets_its_node_count_in_the_next_extension() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let ttl = Duration::from_secs(8);

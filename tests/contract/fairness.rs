@@ -167,7 +167,7 @@ async fn overtaken_by(
 /// A waiter is preceded by at most twice as many acquisitions as there were waiters when it
 /// arrived.
 #[tokio::test(start_paused = true)]
-async fn no_waiter_is_overtaken_repeatedly() {
+async fn a_waiter_of_any_lock_kind_is_overtaken_a_bounded_number_of_times() {
     let mut faults = Vec::new();
     let streams = Kind::ALL.map(|kind| [kind; 2]);
     for stream in streams.into_iter().chain([[Kind::Mutex, Kind::Other]]) {
@@ -229,7 +229,7 @@ async fn readers_and_writers_acquire_in_arrival_order() {
 /// The bug: a process forgot after a second that other clients were waiting. A holder that held the
 /// lock for longer and locked again at once kept it forever.
 #[tokio::test(start_paused = true)]
-async fn queue_survives_a_long_hold() {
+async fn a_client_relocking_after_long_holds_overtakes_a_waiter_at_most_twice() {
     let processes = processes(2).await;
     let (held, is_over) = (Cell::new(0), Cell::new(false));
     let keeps = async {
@@ -319,7 +319,7 @@ async fn a_lock_is_handed_over_within_a_process_in_one_round_trip() {
 
 /// The bug: clients that retried in a loop got ten times as many locks as queued clients.
 #[tokio::test(start_paused = true)]
-async fn try_lock_does_not_overtake_waiters() {
+async fn repeated_try_lock_rarely_overtakes_queued_waiters() {
     let processes = processes(5).await;
     let (waited, tried, is_over) = (Cell::new(0), Cell::new(0), Cell::new(false));
     let wait = |redlock| {
@@ -393,7 +393,7 @@ async fn unpolled_futures_do_not_block_a_free_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_waiter_takes_over_a_node_timeout_after_the_release() {
+async fn an_unpolled_first_waiter_delays_the_next_by_at_most_a_node_timeout() {
     for kind in Kind::ALL {
         let processes = processes(2).await;
         let holder = if kind == Kind::Reader {
@@ -471,7 +471,7 @@ async fn a_free_lock_is_found_by_the_next_poll_when_the_first_hundred_have_died(
 /// A waiter far back in the queue polls rarely. It must poll more often once the others have had
 /// their turn, because the holder may send no notification.
 #[tokio::test(start_paused = true)]
-async fn last_of_many_waiters_polls_as_often_as_the_first_did() {
+async fn last_waiter_finds_a_freed_lock_in_about_a_second_after_the_others_time_out() {
     let cluster = InProcessCluster::new();
     let clients = crowd(&cluster, 60).await;
     let (last, others) = clients.split_last().unwrap();

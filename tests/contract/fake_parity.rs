@@ -50,9 +50,9 @@ macro_rules! on_both {
 on_both! {
     each_kind_excludes_others
     a_waiter_comes_next_and_has_a_larger_token
-    a_refusal_names_the_holder_after_one_round
+    a_contention_error_names_the_holder_and_whether_it_is_this_client
     leave_keeps_the_lock_for_the_requested_time
-    leave_ends_the_leadership
+    leave_vacates_the_leadership_but_still_blocks_candidates
     leave_records_how_the_work_ended
     a_cancelled_leave_blocks_no_waiter
     permits_may_change_in_number
@@ -129,7 +129,7 @@ async fn a_loss_that_only_the_release_finds_is_counted() {
 
 /// The bug: the first answers decided, and they came from nodes that still had the key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_on_a_majority_is_found_in_any_reply_order() {
+async fn finish_fails_if_the_key_was_deleted_on_a_majority() {
     let cluster = servers(5);
     let redlock = builder(&cluster).connect().await.unwrap();
     for _ in 0..10 {
@@ -144,7 +144,7 @@ async fn a_loss_on_a_majority_is_found_in_any_reply_order() {
 
 /// The bug: the inspection showed neither waiters nor permits.
 #[tokio::test(start_paused = true)]
-async fn inspecting_a_slot_shows_its_semaphore() {
+async fn inspect_semaphore_reports_the_permit_count_and_waiters() {
     let cluster = InProcessCluster::new();
     let [one, two] = [cluster.connect().await, cluster.connect().await];
     let permit = one.permit("exports", 1).await.unwrap();
@@ -157,7 +157,7 @@ async fn inspecting_a_slot_shows_its_semaphore() {
 }
 
 /// The bug: a refused attempt asked all nodes once more, for the name of the holder.
-async fn a_refusal_names_the_holder_after_one_round(nodes: Nodes) {
+async fn a_contention_error_names_the_holder_and_whether_it_is_this_client(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let guard = first.lock("job").await.unwrap();
     let owner = guard.token().rsplit_once(':').unwrap().0.to_owned();
@@ -218,7 +218,7 @@ async fn leave_keeps_the_lock_for_the_requested_time(nodes: Nodes) {
     }
 }
 
-async fn leave_ends_the_leadership(nodes: Nodes) {
+async fn leave_vacates_the_leadership_but_still_blocks_candidates(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let leadership = first.election("reports").unwrap().campaign().await;
     leadership.unwrap().leave(LONG).await.unwrap();

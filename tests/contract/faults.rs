@@ -71,7 +71,7 @@ async fn error_names_three_hung_nodes_after_the_node_timeout() {
 
 /// pottery, rslock: a wait loops forever when all nodes are down.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_ends_although_all_nodes_are_dead() {
+async fn a_wait_with_all_nodes_dead_times_out_or_succeeds_when_they_return() {
     let cluster = servers(3);
     for node in 0..3 {
         cluster.kill(node).unwrap();

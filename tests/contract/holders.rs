@@ -36,7 +36,7 @@ async fn a_holder_is_displayed_as_its_owner() {
 /// The bug: a reader removed the members of an application's sorted set, whose scores it mistook
 /// for the expiry times of readers.
 #[tokio::test(flavor = "multi_thread")]
-async fn application_data_is_reported_and_preserved() {
+async fn locking_a_key_with_application_data_fails_and_preserves_the_data() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let ranking = ["ZADD", "ranking", "1", "anna", "9999999999999", "ben"];
@@ -68,7 +68,7 @@ async fn application_data_is_reported_and_preserved() {
 /// The bugs: readers were reported as application data, a client never recognized itself as the
 /// leader, and a reader blocked by a writer was reported as waiting for itself.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_recognizes_its_own_locks_of_every_kind() {
+async fn contention_errors_recognize_the_clients_own_read_lock_and_leadership() {
     let cluster = servers(3);
     let redlock = builder(&cluster).owner("alpha").connect().await.unwrap();
     let _reader = redlock.lock_shared("index").await.unwrap();
@@ -92,7 +92,7 @@ async fn a_client_recognizes_its_own_locks_of_every_kind() {
 
 /// The bug: the holder was taken from a single node, on which a dead client had left a key.
 #[tokio::test(flavor = "multi_thread")]
-async fn holder_is_the_owner_on_the_most_nodes() {
+async fn a_contention_error_names_the_majority_owner_not_a_stray_key() {
     let cluster = servers(3);
     let alpha = builder(&cluster).owner("alpha").connect().await.unwrap();
     let zeta = client(&cluster).await;
@@ -133,7 +133,7 @@ async fn observers_use_the_quorum_of_the_locking_clients() {
 
 /// The bug: `leader` and `holder` waited for the slowest node although the others were a quorum.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_node_is_awaited_only_if_its_reply_decides() {
+async fn holder_and_leader_queries_await_a_slow_node_only_if_its_reply_decides() {
     let cluster = servers(3);
     let patient = builder(&cluster).connect_timeout(LONG);
     let redlock = patient.node_timeout(SLACK).connect().await.unwrap();
@@ -164,7 +164,7 @@ async fn a_slow_node_is_awaited_only_if_its_reply_decides() {
 
 /// The bug: after a membership change, a client with the former list saw no leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_retired_list_does_not_report_no_leader() {
+async fn an_observer_of_a_retired_node_list_reports_the_leader_as_unknown() {
     let cluster = servers(6);
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
@@ -183,7 +183,7 @@ async fn a_retired_list_does_not_report_no_leader() {
 
 /// The bug: a leader watch hung if the leader was still unknown when the client's runtime ended.
 #[test]
-fn a_leader_watch_ends_with_the_runtime_in_any_state() {
+fn a_leader_watch_in_unknown_state_returns_after_its_runtime_ends() {
     let home = runtime();
     let guest = runtime();
     let cluster = servers(3);

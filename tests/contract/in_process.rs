@@ -10,7 +10,7 @@ use redlock_quorum::{LockError, Loss, Retry};
 const KEY: &str = "job";
 
 #[tokio::test(start_paused = true)]
-async fn tests_can_inject_faults() {
+async fn injected_faults_cause_contention_lock_loss_and_no_quorum() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     let mutex = redlock.mutex(KEY).unwrap();
@@ -101,7 +101,7 @@ async fn lock_fails_immediately_after_shutdown() {
 
 /// The end of the wait cuts the third attempt short, which says nothing about the nodes.
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_ends_during_an_attempt_blames_no_node() {
+async fn a_wait_for_a_held_lock_that_expires_mid_attempt_reports_contention() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     cluster.take(KEY);
@@ -114,7 +114,7 @@ async fn a_wait_that_ends_during_an_attempt_blames_no_node() {
 
 /// The bug: the outage was reported as contention. A job then silently runs on no host.
 #[tokio::test(start_paused = true)]
-async fn a_reader_learns_of_an_outage_however_short_its_wait_is() {
+async fn a_read_wait_that_expires_before_any_reply_does_not_report_contention() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     cluster.delay(Duration::from_millis(200));

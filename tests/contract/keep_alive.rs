@@ -77,7 +77,7 @@ async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
 /// turn dies and comes back empty, until none is left of those that granted the lease. One was never up, and
 /// one is stopped for longer than the TTL.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_survives_on_restored_keys() {
+async fn renewal_restores_keys_and_keeps_the_lease_as_all_nodes_are_wiped_in_turn() {
     let cluster = servers(5);
     cluster.kill(0).unwrap();
     let redlock = renewing_client(&cluster).await;
@@ -119,7 +119,7 @@ async fn guards_outlive_the_client_that_they_came_from() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn work_under_a_lock_returns_its_value_or_its_own_error() {
+async fn run_returns_the_body_value_or_the_body_error_with_the_release_failure() {
     let cluster = servers(3);
     let mutex = renewing_client(&cluster).await.mutex(KEY).unwrap();
     // In a task of its own, because the future is `Send`.
@@ -148,7 +148,7 @@ async fn work_under_a_lock_returns_its_value_or_its_own_error() {
 /// The bug: two workers had booked on one account, and both calls succeeded. Short work is over
 /// before the first renewal.
 #[tokio::test(flavor = "multi_thread")]
-async fn short_work_reports_the_loss_of_a_removed_lock() {
+async fn run_reports_a_loss_if_the_key_is_deleted_on_all_nodes_but_not_on_one() {
     let cluster = servers(3);
     let mutex = renewing_client(&cluster).await.mutex(KEY).unwrap();
     for removed in [1, 3] {

@@ -60,7 +60,7 @@ async fn a_load_balancer_is_detected_even_if_its_masters_were_probed_directly() 
 
 /// The bug: the client waited for the third master, and was then content with the first.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_hangs_does_not_hide_another_one() {
+async fn a_load_balancer_is_detected_although_one_of_its_masters_hangs() {
     let nodes = servers(3);
     let balancer = Address::of(&[nodes.port(0), nodes.port(1), nodes.port(2)]).await;
     nodes.pause(2).unwrap();
@@ -88,7 +88,7 @@ async fn a_second_master_is_noticed_with_the_next_connection() {
 /// The bug: the client whose turn it was could not probe, and the next one had its turn two seconds
 /// later.
 #[tokio::test]
-async fn simultaneous_clients_handle_a_server_at_its_connection_limit() {
+async fn simultaneous_clients_all_connect_if_maxclients_equals_their_number() {
     const CLIENTS: usize = 20;
     let nodes = servers(1);
     run(
@@ -107,7 +107,7 @@ async fn simultaneous_clients_handle_a_server_at_its_connection_limit() {
 
 /// The bug: the other nodes had no vote until this one knew of them, or the attempt to connect was given up.
 #[tokio::test]
-async fn an_observed_but_not_yet_usable_node_delays_no_lock() {
+async fn a_node_with_an_unfinished_load_balancer_probe_does_not_block_locking() {
     let nodes = servers(3);
     // A probe that never completes. A node that hangs after its first replies has the same effect.
     let probed = format!("redlock-quorum:probed:{}", name(&nodes, 0));

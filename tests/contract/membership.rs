@@ -141,7 +141,7 @@ async fn a_monitoring_client_cannot_acquire_any_lock() {
 
 /// The services of an installation are restarted one by one, twice, while they take the lock again and again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_change_of_three_nodes_to_three_others_under_load() {
+async fn a_rolling_node_list_change_under_load_preserves_mutual_exclusion() {
     let cluster = Arc::new(servers(5));
     let stop = Arc::new(AtomicBool::new(false));
     let services: Vec<_> = (0..CLIENTS)

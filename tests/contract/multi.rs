@@ -16,7 +16,7 @@ const NODES: usize = 3;
 /// The lock has one fencing token, above all earlier tokens and below all later tokens of each
 /// name.
 #[tokio::test(flavor = "multi_thread")]
-async fn fencing_token_is_valid_for_every_name() {
+async fn fencing_tokens_increase_across_multi_locks_and_locks_of_their_names() {
     const HIGH: u64 = 1_900_000_000_000_000;
     let cluster = servers(NODES);
     // The nodes disagree, so that a second round is needed. Node 0 knows the highest of `b`, nodes 1 and 2
@@ -124,7 +124,7 @@ async fn a_waiter_holds_no_name_while_another_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timeout_names_the_taken_resource() {
+async fn each_timed_out_waiter_reports_the_names_that_it_requested() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
@@ -150,7 +150,7 @@ async fn a_timeout_names_the_taken_resource() {
 /// refused to set the keys again, which was taken to mean that it had none, so that the key of the
 /// other name stayed there after the release.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_that_is_taken_on_one_node_leaves_no_other_key_there() {
+async fn release_frees_the_other_name_on_a_node_where_one_name_was_overwritten() {
     let cluster = servers(NODES);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
     // The key is to be gone before it would expire.

@@ -64,7 +64,7 @@ async fn leave_keeps_the_label() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_label_cannot_forge_lines_leaders_or_finished_work() {
+async fn empty_multiline_overlong_or_reserved_owner_labels_are_rejected() {
     let redlock = InProcessCluster::new().connect().await;
     for label in ["", "a\nb", &"x".repeat(129), "leader:1:2:a", "ended:1:0:a"] {
         let refused = redlock.lock("doc").owner(label).await;

@@ -98,7 +98,7 @@ async fn waiters_of_a_key_share_a_queue_across_prefixes() {
 /// The bug: the prefix `app:` kept its tokens in `app:redlock-quorum:fences`. A lock of that name without a
 /// prefix made all tokens impossible.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_client_can_lock_another_clients_internal_keys() {
+async fn reserved_names_are_rejected_under_any_prefix_and_lookalikes_are_harmless() {
     let cluster = servers(3);
     let plain = client(&cluster).await;
     let mut guards = Vec::new();

@@ -114,7 +114,7 @@ pub(crate) fn kill_connections(cluster: &LocalCluster, node: usize) {
 /// The bug: each command that might still arrive from an abandoned connection was released by a command of
 /// its own, every second for a whole TTL.
 #[tokio::test(flavor = "multi_thread")]
-async fn stray_releases_are_batched() {
+async fn retries_of_a_thousand_pending_releases_keep_a_low_command_rate() {
     // With the bug as many commands a second, far above the bars below.
     const STRAYS_MIN: u64 = 1_000;
     let linked = Linked::new(servers(3), 1).unwrap();
@@ -201,7 +201,7 @@ async fn each_later_client_sends_only_one_hello_and_one_script_load() {
 /// A server that is busy with others, or hangs for a while. The bug: each client reconnected every
 /// second, and the server had to answer all of these connections.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_server_gets_only_one_connection() {
+async fn a_handshake_slower_than_the_connect_timeout_causes_no_reconnect() {
     let cluster = servers(1);
     let before = calls(&cluster, 0, "hello");
     cluster.pause(0).unwrap();

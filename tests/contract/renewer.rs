@@ -176,7 +176,7 @@ async fn a_loss_includes_the_node_replies() {
 /// A client that was stopped itself has not asked any node, and must not report that the nodes did not
 /// answer.
 #[tokio::test]
-async fn a_loss_blames_no_node_that_was_not_asked() {
+async fn expiry_without_renewal_reports_all_nodes_as_not_awaited() {
     let cluster = servers(3);
     let redlock = renewing_client(&cluster).await;
     // Otherwise a thread of the library renews the lease.

@@ -124,7 +124,7 @@ fn a_single_attempt_succeeds_after_the_runtime_was_blocked() {
 /// The bug: the client waited for an observation of its nodes, although no task was left to make
 /// one.
 #[test]
-fn a_client_can_be_queried_long_after_runtime_shutdown() {
+fn calls_long_after_runtime_shutdown_return_errors_or_unknown() {
     let cluster = servers(3);
     let (home, guest, redlock) = scene(&cluster);
     let lock = redlock.token_lock(KEY).unwrap();
@@ -313,7 +313,7 @@ fn a_guard_that_outlives_its_runtime_reports_the_loss_and_keeps_others_out() {
 /// A program ends without `shutdown`, so the replies to its releases are not read. The bug: the
 /// releases named a script that the servers lacked, and the locks stayed until their TTL.
 #[test]
-fn locks_are_free_when_their_runtime_has_ended_whatever_scripts_are_cached() {
+fn guards_dropped_as_the_runtime_ends_are_released_whatever_scripts_are_cached() {
     let cluster = servers(3);
     for number in 0..20 {
         everywhere(&cluster, &["SCRIPT", "LOAD", &format!("return {number}")]);
@@ -365,7 +365,7 @@ fn locks_over_tls_are_free_when_their_runtime_has_ended() {
 /// As many releases as a batch job may leave to the end of `main`. The bug: the server answered the
 /// first ones, its replies hit a closed connection, and the server dropped the rest unread.
 #[test]
-fn thousands_of_locks_are_free_when_their_runtime_has_ended() {
+fn a_thousand_guards_dropped_as_the_runtime_ends_are_released_on_a_quorum() {
     let cluster = servers(3);
     let home = on_one_thread();
     home.block_on(async {

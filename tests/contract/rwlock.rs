@@ -33,7 +33,7 @@ const INTENT: &str = "redlock-quorum:intent:job";
 /// admitted readers while the next one waited. If only some nodes had the intent, a reader was
 /// notified instead of the writer, and denied.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leaving_writer_admits_no_reader_while_another_writer_waits() {
+async fn a_cancelled_waiting_writer_removes_only_its_own_write_intent() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
@@ -116,7 +116,7 @@ async fn a_writer_becomes_a_reader_without_a_gap() {
 /// The bug: the third node's grant came too late to be counted. When the writer had become a reader and
 /// another node forgot it, the lease was lost, although two nodes had it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_downgrade_counts_on_every_node_that_has_the_key() {
+async fn a_lock_downgraded_on_a_late_granting_node_stays_valid_after_one_denial() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     cluster.pause(2).unwrap();
@@ -148,7 +148,7 @@ async fn a_downgrade_counts_on_every_node_that_has_the_key() {
 
 /// A reader that has died keeps writers out for its own TTL, and not for that of one that has left.
 #[tokio::test(flavor = "multi_thread")]
-async fn key_expires_with_the_last_remaining_reader() {
+async fn releasing_the_longest_reader_shortens_the_key_ttl_to_the_remaining_one() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let ttl = SLACK * 2;

@@ -94,7 +94,7 @@ async fn a_slot_beyond_the_first_waiters_permits_goes_to_the_next() {
 /// of it began to wait and won that permit. Meanwhile another one was released and handed to this
 /// task, and the second process slept although that permit was free.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_permit_handed_to_a_waiter_that_already_has_one_is_passed_on() {
+async fn two_staggered_permit_releases_serve_both_a_local_and_a_remote_waiter() {
     let linked = Linked::new(servers(NODES), 2).unwrap();
     let ours = client_of(linked.urls(0)).await;
     let theirs = client_of(linked.urls(1)).await;

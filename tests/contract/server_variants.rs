@@ -17,7 +17,7 @@ const KEY: &str = "job";
 
 /// Settings that change a server's description of itself, each with what the server needs to support it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_extended_self_description_votes() {
+async fn locking_works_with_compatibility_zone_and_log_redaction_server_options() {
     for (key, value) in [
         ("extended-redis-compatibility", "yes"),
         ("availability-zone", "eu-1a:redis_mode:cluster"),

@@ -271,7 +271,7 @@ async fn each_database_is_a_separate_namespace() {
 /// redlock-rs and rslock write 20 random bytes. The bug: a person who inspected such a lock read that the
 /// node did not answer.
 #[tokio::test(flavor = "multi_thread")]
-async fn binary_values_are_shown_and_removed() {
+async fn binary_lock_values_are_escaped_by_inspect_and_removed_by_break() {
     let cluster = servers(3);
     let plant = |node, value| {
         let script = format!("return redis.call('SET', KEYS[1], '{value}', 'PX', 60000)");

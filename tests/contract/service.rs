@@ -103,7 +103,7 @@ async fn leaving_a_permit_does_not_affect_other_permits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_is_ready_with_its_quorum() {
+async fn ready_fails_without_a_quorum_and_succeeds_when_it_returns() {
     let cluster = servers(3);
     let redlock = renewing_client(&cluster).await;
     redlock.ready(LONG).await.unwrap();
@@ -186,7 +186,7 @@ async fn an_unpolled_lock_future_blocks_no_other_waiter() {
 
 #[tokio::test(start_paused = true)]
 #[expect(deprecated, reason = "the warnings name our methods")]
-async fn the_method_names_of_other_libraries_work_with_a_warning() {
+async fn deprecated_guard_aliases_name_and_unlock_work() {
     let redlock = InProcessCluster::new().connect().await;
     let guard = redlock.lock(KEY).await.unwrap();
     assert_eq!(guard.name(), KEY);

@@ -8,7 +8,7 @@ use crate::support::{SLACK, client, eventually, servers};
 
 /// A dropped attempt or wait is counted, and so are the releases that it leaves.
 #[tokio::test(flavor = "multi_thread")]
-async fn cancellations_are_counted() {
+async fn stats_track_cancelled_attempts_pending_releases_and_waiters() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     (0..3).for_each(|node| cluster.pause(node).unwrap());

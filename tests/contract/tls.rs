@@ -26,7 +26,7 @@ fn trusting(cluster: &LocalCluster, authority: &Authority) -> RedlockBuilder {
 
 /// Monitoring learns of an expiring certificate before connections fail.
 #[tokio::test(flavor = "multi_thread")]
-async fn validity_periods_of_all_certificates_are_known() {
+async fn node_status_reports_the_validity_of_server_and_client_certificates() {
     let authority = Authority::new("ours");
     let cluster = cluster(1, authority.issue(ADDRESS, Validity::Ending));
     let redlock = trusting(&cluster, &authority).connect().await.unwrap();
@@ -76,7 +76,7 @@ async fn verification_can_be_skipped_for_one_node() {
 }
 
 #[test]
-fn a_ca_file_is_never_ignored_because_verification_is_skipped() {
+fn a_ca_file_combined_with_skipped_verification_is_rejected() {
     let ca = Authority::new("ours");
     let node = || NodeOptions::new("rediss://a");
     for builder in [
@@ -201,7 +201,7 @@ async fn each_tls_failure_is_reported_with_its_specific_cause() {
 
 /// Both mismatches: a client without TLS, and a server without TLS.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tls_mismatch_fails_in_both_directions() {
+async fn mixing_tls_and_plaintext_fails_and_suggests_the_right_url_scheme() {
     let authority = Authority::new("ours");
     let secured = cluster(1, authority.issue(ADDRESS, Validity::Now));
     let plain = servers(1);

@@ -149,7 +149,7 @@ async fn extend_reports_a_loss_if_a_majority_lacks_the_key_while_a_node_is_down(
 /// The keys of attempts that have died, each on fewer nodes than a quorum. The bug of most libraries:
 /// "taken", though nobody has the lock.
 #[tokio::test]
-async fn minority_keys_are_not_reported_as_a_holder() {
+async fn take_retries_and_reports_no_quorum_when_minority_keys_split_the_vote() {
     let cluster = servers(3);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();

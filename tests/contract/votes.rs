@@ -190,7 +190,7 @@ async fn a_lease_ends_when_its_client_cannot_be_announced() {
 /// bug: the client's key was restored on the new server and counted, and after a partition there were two
 /// holders.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_does_not_migrate_to_a_server_that_others_do_not_use() {
+async fn a_key_restored_on_a_server_that_others_do_not_use_allows_no_second_holder() {
     let cluster = servers(4);
     let moving = Address::of(&[cluster.port(0)]).await;
     let cut = Address::of(&[cluster.port(1)]).await;
@@ -216,7 +216,7 @@ async fn a_lease_does_not_migrate_to_a_server_that_others_do_not_use() {
 /// The bug: each waiter sent its command to every node repeatedly, and then a release, and none
 /// recovered.
 #[tokio::test(flavor = "multi_thread")]
-async fn waiters_send_nothing_during_a_quarantine() {
+async fn waiters_send_no_attempts_while_a_majority_is_in_quarantine() {
     let cluster = servers(3);
     let redlock = leases_of(TTL).nodes(cluster.urls()).max_wait(LONG);
     let redlock = redlock.connect().await.unwrap();

@@ -375,7 +375,7 @@ fn command(random: &mut Random) -> Request {
 /// A real server reports every field that the simulated one does. The values are compared on a new
 /// server.
 #[test]
-fn simulated_and_real_server_report_the_same_facts() {
+fn info_fields_of_the_simulated_server_match_those_of_a_real_one() {
     let mut pair = Pair::start();
     let real = pair.cluster.command(0, &["INFO"]).unwrap();
     let real = real.text().unwrap();

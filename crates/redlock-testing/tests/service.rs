@@ -19,7 +19,7 @@ async fn bill(redlock: &Redlock, invoice: &str) -> Result<u64, LockError> {
 }
 
 #[tokio::test]
-async fn billing_survives_the_loss_of_any_two_nodes() -> Result<(), Box<dyn Error>> {
+async fn billing_survives_two_of_five_failed_nodes_but_not_three() -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(5)?;
     let redlock = Redlock::connect(cluster.urls()).await?;
     let before = bill(&redlock, "invoice:42").await?;

@@ -113,7 +113,7 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
 }
 
 #[tokio::test]
-async fn a_leader_and_a_follower_stop_without_an_error() {
+async fn sigterm_stops_leader_and_follower_cleanly_and_frees_the_lock() {
     let _turn = SIGNALS.lock().await;
     let cluster = LocalCluster::start(3).unwrap();
     let mut tasks = JoinSet::new();

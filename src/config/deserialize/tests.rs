@@ -2,7 +2,7 @@ use super::*;
 use crate::error::SettingOrigin;
 
 #[test]
-fn a_serde_table_parses_like_a_file() {
+fn settings_deserialize_from_json_and_all_invalid_values_are_reported() {
     let read =
         |text| serde_json::from_str::<RedlockBuilder>(text).map_err(|mistake| mistake.to_string());
     let settings = read(

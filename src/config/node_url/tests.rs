@@ -52,7 +52,7 @@ fn a_url_is_shown_with_its_parameters_but_without_its_password() {
 }
 
 #[test]
-fn a_master_may_be_named_by_its_sentinels() {
+fn a_sentinel_url_is_parsed_into_sentinels_service_database_and_password() {
     let node = NodeUrl::parse(
         1,
         "rediss+sentinel://u:p%40ss@S1,10.0.0.2:7000,[::1]/locks-a/3",
@@ -136,7 +136,7 @@ fn no_error_shows_a_password() {
 /// The bug: digits before a `#`, `/` or `?` were parsed as a port. The start of the password thus
 /// became an address, which the error printed.
 #[test]
-fn a_password_that_is_not_encoded_is_not_taken_for_an_address() {
+fn an_unencoded_password_is_rejected_with_an_encoding_hint_and_is_not_shown() {
     for scheme in [
         "redis",
         "rediss",

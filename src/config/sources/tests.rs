@@ -270,7 +270,7 @@ fn passwords_come_from_files_and_the_environment() {
 
 /// The messages for an invalid port, for `retry.delay`, and for an invalid password.
 #[test]
-fn minor_mistakes_are_tolerated_or_diagnosed() {
+fn extra_separators_are_ignored_and_stray_quotes_or_misplaced_keys_are_reported() {
     for nodes in [
         "REDLOCK_NODES=redis://a,redis://b,",
         "REDLOCK_NODES=,redis://a, ,redis://b , ,",
@@ -298,7 +298,7 @@ fn minor_mistakes_are_tolerated_or_diagnosed() {
 
 /// While the nodes change. The bug: both lists were counted together.
 #[test]
-fn each_node_list_gets_its_own_warnings() {
+fn a_next_node_list_of_even_length_gets_a_warning() {
     for (next, warnings) in [("'redis://d'", 0), ("'redis://d', 'redis://e'", 1)] {
         let [now, next] =
             ["'redis://c'", next].map(|rest| format!("['redis://a', 'redis://b', {rest}]"));

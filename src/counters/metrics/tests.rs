@@ -19,7 +19,7 @@ fn every_metric_is_documented() {
 }
 
 #[test]
-fn the_dashboard_shows_metrics_that_exist_and_no_others() {
+fn the_dashboard_shows_every_metric_and_no_unknown_ones() {
     let mut shown = 0;
     for (at, _) in DASHBOARD.match_indices("redlock_") {
         let word: String = DASHBOARD[at..]

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// once for each attempt that shared a reading. Leases ended early, and so did the quarantine of a
 /// node that had forgotten locks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_short_clock_pause_keeps_locks_and_delays_new_ones_equally() {
+async fn held_locks_stay_valid_and_new_locks_succeed_after_a_short_clock_pause() {
     let cluster = LocalCluster::start(3).unwrap();
     let clock = WrongClock::default();
     let builder = Redlock::builder()

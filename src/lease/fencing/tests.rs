@@ -210,7 +210,7 @@ async fn a_minority_of_nodes_cannot_reject_the_client_clock() {
 /// The nodes' clocks were read when we connected, and our clock counts on from there. The result is
 /// wrong if those clocks were corrected since, or if our clock did not count a suspend.
 #[tokio::test]
-async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
+async fn locking_succeeds_after_a_client_clock_jump_makes_node_readings_outdated() {
     let cluster = LocalCluster::start(3).unwrap();
     let clock = WrongClock::default();
     let builder = builder(&cluster);
@@ -222,7 +222,7 @@ async fn the_nodes_are_asked_again_before_our_clock_is_refused() {
 /// The bug: a client remembered the score that an operator removed, and would have written it
 /// again.
 #[tokio::test]
-async fn a_client_does_not_rewrite_a_removed_score() {
+async fn tokens_follow_the_clock_again_after_an_excessive_score_is_removed() {
     const POISON: u64 = 4_503_599_627_370_000;
     let cluster = LocalCluster::start(3).unwrap();
     (0..3).for_each(|node| set_score(&cluster, node, "once", POISON));
@@ -315,7 +315,7 @@ async fn without_fencing_nothing_is_stored_and_the_token_is_0() {
 }
 
 #[tokio::test]
-async fn release_and_extension_leave_the_token_alone() {
+async fn extension_and_release_leave_the_stored_fencing_token_unchanged() {
     let cluster = LocalCluster::start(3).unwrap();
     let redlock = connect(&cluster, 0).await;
     let guard = redlock.lock("kept").await.unwrap();
@@ -444,7 +444,7 @@ async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
 /// Removal catches up with the tokens that become old. If it rests for ten seconds then, the names
 /// of this time are left.
 #[tokio::test(start_paused = true)]
-async fn single_use_names_leave_no_scores() {
+async fn most_scores_of_single_use_names_are_removed_after_the_retention() {
     const NAMES: usize = 1000;
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;

@@ -10,7 +10,7 @@ use crate::verification::shuttle_harness::{explore, finds, with_client};
 
 /// A lease is taken while the task of an earlier one ends.
 #[test]
-fn a_lease_acquired_while_the_renewer_exits_is_still_renewed() {
+fn the_expiry_of_a_lease_acquired_while_the_renewer_exits_is_still_detected() {
     explore(|| {
         with_client(|coordinator, clock| {
             hold(&coordinator).unwrap().end(EndReason::Released);

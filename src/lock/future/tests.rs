@@ -17,7 +17,7 @@ async fn connect() -> (InProcessCluster, Redlock) {
 /// Typical uses of a lock future in services. They do not compile if the future borrows from a
 /// mutex.
 #[tokio::test(start_paused = true)]
-async fn lock_future_borrows_nothing() {
+async fn lock_future_can_be_selected_spawned_stored_and_cancelled() {
     struct Job {
         lock: Lock,
     }
@@ -40,7 +40,7 @@ async fn lock_future_borrows_nothing() {
 
 /// One error type covers all lock operations of a service.
 #[tokio::test(start_paused = true)]
-async fn all_lock_operations_convert_to_one_error_type() {
+async fn lock_operations_share_one_error_type_and_reject_invalid_arguments() {
     async fn work(redlock: &Redlock, name: &str) -> Result<Guard, Error> {
         redlock.mutex(name)?.lock().await?.release().await?;
         let guard = redlock.lock(name).await?;

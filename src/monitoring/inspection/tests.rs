@@ -52,7 +52,7 @@ fn held(owner: &str, remaining: u64) -> LockState {
 }
 
 #[test]
-fn a_holder_is_reported_only_while_it_has_a_quorum() {
+fn the_remaining_time_of_a_holder_is_how_long_a_quorum_keeps_its_key() {
     assert_eq!(
         state(vec![seen("a", 9), seen("b", 5), seen("a", 7)]),
         held("a", 7)
@@ -100,7 +100,7 @@ fn waiters_are_deduplicated_and_sorted_by_longest_wait() {
 }
 
 #[test]
-fn each_reader_needs_a_quorum() {
+fn inspection_lists_only_readers_that_are_on_a_quorum_of_nodes() {
     let read = |readers: &[(&str, u64)]| {
         let reader = |(token, left): &(&str, u64)| {
             (

@@ -155,7 +155,7 @@ fn collection_works_when_memory_is_full() {
 /// The rule of 0.1.0, which lacks many commands for sorted sets. Operators need not change it for
 /// the upgrade.
 #[test]
-fn acl_rule_of_the_first_release_suffices() {
+fn score_collection_works_with_the_acl_rule_of_the_first_version() {
     const RULE: &str = "on nopass ~* resetchannels &redlock-quorum:wake:* -@all +info +config|get +time +script|load \
                         +set +get +mget +del +exists +pttl +pexpire +eval +evalsha +hgetall +hmget +hset +hdel +zadd \
                         +zcount +zrank +zscore +zrangebyscore +zrem +zremrangebyscore +zrevrange +publish +subscribe";

@@ -61,7 +61,7 @@ fn each_caller_gets_its_own_reply() {
 }
 
 #[test]
-fn closing_the_connection_fails_all_calls() {
+fn closing_the_connection_fails_all_unanswered_calls() {
     explore(|| {
         let (mux, peer) = connected();
         let calls = [1, 2].map(|number| future::spawn(call(mux.clone(), number)));

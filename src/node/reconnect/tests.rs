@@ -63,7 +63,7 @@ fn failure(detail: impl Into<String>) -> NodeFailure {
 const LOGGED: LogDecision = LogDecision::Write { repeated: None };
 
 #[test]
-fn an_outage_logs_two_lines() {
+fn an_outage_logs_each_distinct_failure_once_and_the_recovery_with_a_repeat_count() {
     let mut log = ConnectionLogLimiter::default();
     assert_eq!(log.handle_up(), LOGGED);
     assert_eq!(log.handle_steady(), LogDecision::Skip);

@@ -116,7 +116,7 @@ fn batch_limit_counts_keys_not_releases() {
 }
 
 #[test]
-fn all_pending_releases_are_sent_on_reconnect() {
+fn a_reconnect_makes_a_release_in_backoff_due_at_once() {
     let mut backlog = Backlog::of(SetStatus::Stray, at(1000));
     for second in [0, 1, 3, 7, 15] {
         let sent = backlog.take_due(at(second)).remove(0);

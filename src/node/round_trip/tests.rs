@@ -3,7 +3,7 @@ use super::*;
 /// The bug: a client still considered a node slow after its pause, and waited on another node,
 /// where no release notified it.
 #[test]
-fn a_node_pause_does_not_count_as_latency() {
+fn the_round_trip_mean_rises_gradually_and_resets_on_a_fast_reply_after_a_stall() {
     let estimate = RoundTripEstimate::default();
     let ask = |at: u64, took: u64| {
         let at = Moment::from_nanos(at * 1_000_000);

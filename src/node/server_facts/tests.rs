@@ -40,7 +40,7 @@ fn facts(from: &str, to: &str) -> NodeFacts {
 }
 
 #[test]
-fn facts_determine_whether_a_server_may_vote() {
+fn only_a_master_with_a_supported_version_and_mode_may_vote() {
     let replica = NodeFailure::NotMaster {
         role: "replica".into(),
     };
@@ -68,7 +68,7 @@ fn facts_determine_whether_a_server_may_vote() {
 
 /// Managed services omit some facts.
 #[test]
-fn a_server_with_partial_facts_votes_if_state_loss_is_detectable() {
+fn persistence_info_is_optional_but_a_missing_required_field_leaves_no_identity() {
     // `CONFIG` is not known.
     let of =
         |from: &str, to: &str| NodeFacts::parse(vec![text(&INFO.replace(from, to)), Value::Nil]);
@@ -88,7 +88,7 @@ fn a_server_with_partial_facts_votes_if_state_loss_is_detectable() {
 }
 
 #[test]
-fn unknown_eviction_counts_as_eviction() {
+fn a_server_is_assumed_to_evict_unless_its_info_rules_eviction_out() {
     for (settings, may_evict) in [
         ("", true),
         ("maxmemory_policy:volatile-lru", true),
@@ -161,7 +161,7 @@ fn an_evicting_replicated_or_discovered_node_is_not_durable() {
 }
 
 #[test]
-fn non_redis_replies_yield_no_facts() {
+fn malformed_info_sentinels_and_outdated_servers_are_rejected() {
     assert!(NodeFacts::parse(vec![]).is_err());
     assert!(NodeFacts::parse(vec![text("hello")]).is_err());
     let check = |info: &str| NodeFacts::parse(vec![text(info)])?.check_can_vote();
@@ -201,7 +201,7 @@ fn redict_votes_under_its_own_name() {
 }
 
 #[test]
-fn a_refusal_names_the_real_reason() {
+fn an_unsupported_server_is_reported_with_its_missing_info_field_or_limitation() {
     let serverless = "redis_version:7.1 redis_mode:cluster run_id:0 role:master";
     let kvrocks = "kvrocks_version:2.14.0 redis_version:4.0.0 redis_mode:standalone role:master";
     for (info, reason) in [

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_partial_record_keeps_only_fields_of_later_versions() {
+fn only_known_fields_of_a_partial_record_are_listed_as_leftovers() {
     let text = |text: &str| Value::BulkString(text.into());
     let fields = ["declared", "ttl:5", "later"].map(|name| (text(name), text("1")));
     let stored = StoredRecord::parse(&Value::Map(fields.into())).unwrap();

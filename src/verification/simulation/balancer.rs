@@ -179,7 +179,7 @@ pub(super) async fn simulate(seed: u64) -> Outcome {
 /// behind all other clients, so it abandoned the probe. It then counted the vote of one of the
 /// masters. The other clients waited for two seconds before the next one probed.
 #[tokio::test(start_paused = true)]
-async fn client_waits_for_a_slow_load_balancer_probe() {
+async fn a_slow_load_balancer_with_several_masters_is_detected_and_never_used() {
     // Longer than the connect timeout, and shorter than the handshake timeout.
     const BUSY: Duration = Duration::from_millis(1800);
     let fleet = Fleet::new();

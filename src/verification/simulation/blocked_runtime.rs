@@ -137,7 +137,7 @@ async fn locks_survive_empty_restarts_ten_seconds_apart() {
 /// Only two nodes have the lock's key, as if the third had denied the attempt. The watchdog must
 /// set the key on the third node, so that the lock survives the crash of another node.
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_won_on_two_nodes_survives_the_death_of_one() {
+async fn a_lock_survives_a_deleted_key_on_one_node_and_a_later_crash_of_another() {
     let fleet = Fleet::new();
     let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
     fleet.network.servers()[2].delete_keys(&[KEY.to_owned()]);
@@ -201,7 +201,7 @@ async fn a_key_that_the_watchdog_restores_is_released() {
 /// 3. B's runtime runs again, connects, and puts the node into quarantine.
 /// 4. The late reply arrives and replaces that observation. B acquires the lock that A holds.
 #[tokio::test(start_paused = true)]
-async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
+async fn a_late_watchdog_reply_from_before_a_rollback_allows_no_second_holder() {
     let one = || Redlock::builder().nodes(["redis://n0"]);
     for replies in 0..6 {
         let fleet = Fleet::new();
@@ -230,7 +230,7 @@ async fn a_late_reply_on_a_side_connection_lifts_no_quarantine() {
 
 /// Simulates a permanent deadlock of all threads of the runtime.
 #[tokio::test(start_paused = true)]
-async fn other_clients_get_the_locks_of_a_deadlocked_runtime() {
+async fn the_lock_of_a_blocked_runtime_expires_after_about_ten_minutes() {
     let fleet = Fleet::new();
     let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
     sleep(SECOND * 9 * 60).await;

@@ -136,7 +136,7 @@ async fn distant_candidate_is_elected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn distant_candidate_keeps_its_time_limits() {
+async fn a_distant_candidate_gives_up_within_max_wait_or_the_node_timeout() {
     const TIMER_RESOLUTION: Duration = Duration::from_millis(2);
     let fleet = Fleet::new();
     let redlock = connect_distant(&fleet).await;

@@ -36,7 +36,7 @@ fn nodes_with_key(fleet: &Fleet) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_renewed_until_its_guard_ends_and_then_passes_on() {
+async fn a_drain_renews_a_held_lock_until_its_guard_is_dropped_and_then_passes_it_on() {
     let (fleet, stopping, other) = two_clients().await;
     let guard = stopping.lock(KEY).await.unwrap();
     let own_waiter = tokio::spawn(stopping.lock(KEY).max_wait(LONG));

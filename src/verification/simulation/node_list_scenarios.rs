@@ -135,7 +135,7 @@ async fn locking_continues_when_a_node_restarts_after_dead_nodes_were_replaced()
 /// goes down. Regression test: the service adopted the former list, and was then refused along with
 /// that client.
 #[tokio::test(start_paused = true)]
-async fn a_client_does_not_adopt_an_abandoned_list() {
+async fn a_lock_survives_a_node_crash_while_a_late_client_uses_the_retired_list() {
     let deployment = Deployment::new();
     deployment.replace_dead_nodes(&[0, 1, 2], &[0, 1, 3]).await;
     let service = deployment
@@ -154,7 +154,7 @@ async fn a_client_does_not_adopt_an_abandoned_list() {
 /// A node restarts without data, and a client with a wrong node list reconnects to it before the
 /// service does. Regression test: the wrong list then had priority, and the service lost its lock.
 #[tokio::test(start_paused = true)]
-async fn a_list_in_use_keeps_its_votes_when_a_node_restarts() {
+async fn a_list_in_use_keeps_its_votes_after_a_wipe_despite_a_client_with_a_wrong_list() {
     for mistaken in [&[0, 1, 2, 3, 4][..], &[0]] {
         let deployment = Deployment::new();
         let service = deployment

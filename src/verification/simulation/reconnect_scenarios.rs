@@ -146,7 +146,7 @@ async fn slow_provider_is_called_once_and_named_in_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hung_provider_delays_no_call_of_the_client() {
+async fn connect_try_lock_drain_and_shutdown_return_promptly_if_the_provider_hangs() {
     let fleet = Fleet::new();
     let began = fleet.time.now();
     let (redlock, _) = connect_with_provider(&fleet, |_| Duration::MAX).await;

@@ -37,7 +37,7 @@ fn a_terminal_shows_a_result_table_and_unless_quiet_a_progress_bar() {
 }
 
 #[test]
-fn an_interrupt_prints_partial_results() {
+fn sigterm_ends_bench_with_code_143_and_leaves_no_keys() {
     let scene = Scene::new(3);
     let tool = scene.start("bench --json --duration=10m -v");
     tool.tells("node is up");
@@ -46,7 +46,7 @@ fn an_interrupt_prints_partial_results() {
 }
 
 #[test]
-fn nodes_that_grant_nothing_are_not_measured() {
+fn bench_without_a_quorum_exits_with_69_and_prints_no_results() {
     let scene = Scene::new(3);
     scene.kill(&[0, 1]);
     let ended = scene.run("bench");

@@ -134,7 +134,7 @@ fn a_run_interrupted_before_its_last_fault_is_inconclusive() {
 
 /// The bug: it threw the verdict away, as only a second interrupt may.
 #[test]
-fn an_interrupt_after_the_last_fault_keeps_the_verdict() {
+fn an_interrupt_during_service_shutdown_still_prints_the_report() {
     let scene = scenario("duration = \"2s\"\n[[fault]]\nnemesis = \"script-flush\"\n");
     let ends = "touch ends; until [ -e go ]; do sleep 0.1; done; sleep 1; exit";
     let program = format!("trap '{ends}' TERM; while :; do sleep 0.1; done");
@@ -245,7 +245,7 @@ fn a_run_in_which_nobody_had_a_lock_is_not_clean() {
 /// Nodes that somebody else runs, with a password. The bug: the search for keys did not log in, and a Redis Cluster was
 /// cut off ten times without effect.
 #[test]
-fn remote_nodes_support_passwords_and_clusters_are_not_partitioned() {
+fn partition_scenario_accepts_nodes_with_passwords_but_refuses_redis_cluster() {
     let servers = LocalCluster::builder().nodes(3);
     let servers = servers.directive("requirepass", "secret");
     let clusters = servers.clone().cluster_mode(ClusterMode::Alone);
@@ -386,7 +386,7 @@ fn faults_in_external_containers_need_confirmation() {
 /// of a run that was killed; and the command that repeats a run lost the quotes of its words, so that it
 /// ended the shell into which it was pasted.
 #[test]
-fn client_acl_rule_suffices_for_remote_nodes() {
+fn client_acl_rule_suffices_for_a_chaos_run_but_not_for_observing_a_service() {
     let scene = scenario(CUT);
     let page = include_str!("../../../../docs/nodes.md");
     let rule = page

@@ -55,7 +55,7 @@ exec sleep 600
 "#;
 
 #[test]
-fn a_holder_is_paused_until_its_lock_is_taken_and_the_check_decides() {
+fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
     let scene = scenario(AIMED);
     scene.write("service.sh", STALE_WRITER);
     let check = "sort -nc writes 2>/dev/null || { echo a stale write; exit 1; }";
@@ -262,7 +262,7 @@ fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
 }
 
 #[test]
-fn a_service_that_cannot_be_tested_is_refused() {
+fn invalid_service_options_are_refused_with_a_reason() {
     let scene = scenario(FLUSH);
     for (options, code, text) in [
         ("--instances 3", 64, "…needs the command of your service…"),

@@ -50,7 +50,7 @@ fn check_warns_about_risky_drift_ttl_timeout_and_quorum_values() {
 }
 
 #[test]
-fn settings_are_shown_with_source_and_description() {
+fn config_show_prints_values_sources_derived_guarantees_and_warnings() {
     let settings = "nodes = [\"redis://a\", \"redis+sentinel://s1,s2,s3/b\", \"redis://10.0.0.3\"]\n\
                     password = \"secret\"\nttl = \"5s\"\ndangerous_no_restart_guard = true\nowner = \"the-billing\"\n";
     let ended = config(settings, "show --config r.toml --set quorum=3");
@@ -83,7 +83,7 @@ fn settings_are_shown_with_source_and_description() {
 }
 
 #[test]
-fn settings_table_fits_the_terminal() {
+fn settings_table_is_styled_and_aligned_on_a_terminal() {
     let shown = Scene::new(3).type_at("config show --set=ttl=5s", "", 0);
     assert!(!shown.contains('\t') && shown.contains('\u{1b}'), "{shown}");
     // The sources are aligned in one column.

@@ -48,7 +48,7 @@ fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
 /// A job hangs, or an operator has rerun its crontab line by hand. The bug: all later runs were
 /// skipped silently, so cron sent no mail.
 #[test]
-fn a_run_skipped_because_of_an_earlier_run_is_reported() {
+fn a_skipped_run_is_reported_only_if_the_lock_is_old_relative_to_the_hold_time() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-3 nightly", "ready");
     let left = scene.run("run --hold-at-least=1h repeated -- true");
@@ -97,7 +97,7 @@ fn the_cron_example_of_the_help_runs_a_short_job_once() {
 /// The bug: of two hosts that ran a job of each minute with `--wait 1m --hold-at-least 50s`, the second one ran it at second
 /// 51.
 #[test]
-fn a_waiting_host_does_not_repeat_a_job_after_its_hold_time() {
+fn the_wait_for_a_held_lock_is_capped_at_half_of_the_hold_time() {
     let scene = Scene::new(3);
     scene.hold("minutely", &[0, 1, 2]);
     for (hold, waited) in [("4s", "2s"), ("1h", "3s")] {
@@ -150,7 +150,7 @@ fn a_killed_command_leaves_the_terminal_as_it_was() {
 }
 
 #[test]
-fn watch_mode_redraws_a_single_screen() {
+fn watch_mode_refreshes_repeatedly_and_uses_no_escape_codes_without_a_terminal() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-3 nightly", "ready");
     let _waiter = scene.start("run --wait 10m --set=owner=web-4 nightly -- true");

@@ -53,7 +53,7 @@ fn the_chaos_reference_lists_every_scenario() {
 /// The bug: systemd gave up a service that ended five times within 10 s, and no host ran it any more. The
 /// setting is one of the section `[Unit]`; elsewhere systemd ignores it.
 #[test]
-fn systemd_restarts_services_for_ever() {
+fn documented_systemd_units_are_valid_and_disable_the_start_limit() {
     let scene = Scene::new(1);
     for unit in examples("ini") {
         assert_like(&unit, "[Unit]\n…\nStartLimitIntervalSec=0\n…\n[Service]\n…");

@@ -77,7 +77,7 @@ fn five_healthy_nodes_pass() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn wrong_clock_rates_are_reported() {
+fn measured_clock_rates_match_the_actual_rates_within_their_uncertainty() {
     let scene = Scene::of(LocalCluster::builder().nodes(3).adjustable_clocks());
     let rates = [0, 5_000, -200_000];
     (0..3).for_each(|node| scene.cluster.set_clock_rate(node, rates[node]).unwrap());
@@ -256,7 +256,7 @@ fn a_node_that_cannot_write_snapshots_is_reported() {
 
 /// The limit is that of the tool itself: enough to start, and not for nine connections.
 #[test]
-fn a_low_open_file_limit_is_reported() {
+fn doctor_advises_raising_its_own_open_file_limit_when_it_is_exhausted() {
     let scene = Scene::new(9);
     let doctor = scene.shell("ulimit -n 14; exec redlock doctor --sample=0s");
     let advice = "…Too many open files…\n    Raise the limit of open files for this process…";

@@ -119,7 +119,7 @@ fn sigterm_stops_candidate_and_leader_but_a_candidate_ignores_user_signals() {
 /// The bug: with a wrong port, host or password a candidate waited forever without a message, and
 /// its service looked active.
 #[test]
-fn an_unsuccessful_candidate_reports_the_reason() {
+fn waiting_commands_report_why_nodes_are_unusable() {
     let scene = Scene::new(3);
     scene.hold("job", &[0, 1, 2]);
     scene.kill(&[0, 1]);

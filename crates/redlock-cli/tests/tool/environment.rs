@@ -17,7 +17,7 @@ fn a_nested_run_succeeds_under_each_kind_of_lock() {
 
 /// Earlier clients take `REDLOCK_SLOT` for a setting, and no client a name that begins with `REDLOCKRUN_`.
 #[test]
-fn exported_variables_do_not_collide_with_settings() {
+fn the_command_gets_redlockrun_variables_and_equal_redlock_aliases() {
     let scene = Scene::new(1);
     let script = r#"env | grep ^REDLOCKRUN_ | sort
         [ "$REDLOCK_RESOURCE,$REDLOCK_FENCING_TOKEN,$REDLOCK_SLOT" = \

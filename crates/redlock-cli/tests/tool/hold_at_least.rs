@@ -45,7 +45,7 @@ fn a_lock_that_was_taken_away_is_lost_and_not_kept() {
 /// The bugs: too long a time was refused when the command had run, and the next host ran it again; a guardian
 /// with too long a `--kill-after` panicked at the first signal.
 #[test]
-fn an_invalid_hold_time_is_refused_before_the_command_runs() {
+fn hold_at_least_and_kill_after_above_366_days_are_refused() {
     let scene = Scene::new(3);
     for option in ["--hold-at-least", "--kill-after"] {
         scene

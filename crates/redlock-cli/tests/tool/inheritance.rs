@@ -155,7 +155,7 @@ fn a_command_that_stays_stopped_is_ended_with_the_lease() {
 /// systemd passes sockets to the process that these variables name, and expects watchdog pings from
 /// it. Variables that name another process are not meant for the command.
 #[test]
-fn systemd_socket_and_watchdog_variables_name_the_command() {
+fn systemd_pid_variables_that_name_the_tool_are_set_to_the_pid_of_the_command() {
     let scene = Scene::new(1);
     for (subcommand, process) in [("run", "$$"), ("elect", "$$"), ("run", "1")] {
         let command = format!("test $LISTEN_PID = {process} && test $WATCHDOG_PID = {process}");

@@ -38,7 +38,7 @@ fn new_nodes_vote_once_they_are_declared() {
 }
 
 #[test]
-fn a_used_node_is_reported_with_a_remedy() {
+fn init_reports_why_restarted_used_or_unreachable_nodes_are_not_declared() {
     let scene = undeclared(Durability::Always);
     // The first node was observed while not durable, and has restarted; the second holds a lock;
     // the third is down.

@@ -130,7 +130,7 @@ fn a_holder_with_a_binary_value_is_shown_and_broken() {
 }
 
 #[test]
-fn too_few_replies_are_a_failure() {
+fn break_and_inspect_exit_with_69_if_most_nodes_are_down() {
     let scene = Scene::new(5);
     scene.hold("k", &[0, 1, 2]);
     scene.kill(&[0, 1, 3]);
@@ -168,7 +168,7 @@ fn keys_on_silent_nodes_of_either_list_may_still_hold_the_lock() {
 
 /// The bug: where it was not known whether readers held the lock, `break --readers` removed none of them.
 #[test]
-fn break_also_removes_possible_readers() {
+fn break_without_a_quorum_removes_reachable_readers_and_reports_an_unknown_result() {
     let scene = Scene::new(3);
     scene
         .run("run --shared --hold-at-least=60s k -- true")
@@ -182,7 +182,7 @@ fn break_also_removes_possible_readers() {
 
 /// Nodes that lost their data have answered: it is of no use to wait until "they are back".
 #[test]
-fn nodes_with_state_loss_are_distinguished_from_silent_nodes() {
+fn break_on_wiped_nodes_exits_with_69_and_says_they_may_have_lost_locks() {
     let scene = Scene::new(3);
     scene.restart(&[0, 1, 2], Data::Lost);
     scene
@@ -213,7 +213,7 @@ fn break_prompts_on_a_terminal_and_refuses_elsewhere() {
 /// The order of events: `break` shows a holder and asks; the holder ends, and its owner takes the lock again;
 /// the answer is yes. The bug: the new lock was broken.
 #[test]
-fn only_the_holder_that_was_shown_is_broken() {
+fn break_prompts_again_if_the_holder_changed_before_confirmation() {
     let scene = Scene::new(3);
     for (key, kind, options) in [
         ("lock", "", ""),

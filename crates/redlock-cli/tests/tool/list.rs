@@ -103,7 +103,7 @@ fn unknown_state_is_not_reported_as_no_locks() {
 /// The bug: "none", with exit code 1, although a lock was held whose name came after a thousand
 /// keys of an application.
 #[test]
-fn a_lock_behind_many_application_keys_is_not_reported_absent() {
+fn list_says_it_may_be_incomplete_if_there_are_too_many_keys_to_inspect() {
     let scene = Scene::new(3);
     scene.all(r#"EVAL 'for i = 1, 1100 do redis.call("SET", "session:" .. i, "x") end' 0"#);
     scene.hold("zeta", &[0, 1, 2]);

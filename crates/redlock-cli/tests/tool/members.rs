@@ -142,7 +142,7 @@ fn stage_is_steady_only_while_a_quorum_votes() {
 /// The bug: `doctor` sent a host with a forgotten list here, the nodes forgot the others, and the host ran the nightly job
 /// again.
 #[test]
-fn forget_keeps_active_clients() {
+fn nodes_forget_is_refused_while_a_client_with_more_nodes_is_active() {
     let scene = Scene::new(5);
     let five = scene.nodes(&[0, 1, 2, 3, 4]);
     let three = scene.nodes(&[0, 1, 2]);

@@ -6,7 +6,7 @@ use crate::support::Scene;
 /// a lock of all three nodes. The bug: the job exited with 69, because "clients used another server
 /// in its place": it mistook the monitor for clients of other nodes.
 #[test]
-fn monitoring_does_not_block_jobs() {
+fn admin_commands_on_single_nodes_do_not_block_a_later_run_on_all_nodes() {
     let scene = Scene::new(3);
     for node in 0..3 {
         for (command, code) in [

@@ -53,7 +53,7 @@ fn a_promoted_node_votes_again_after_its_quarantine() {
 /// The bug: `run` advised `redlock init` after each restart, and `init` then let nodes vote that
 /// had just lost a lock, without a warning.
 #[test]
-fn declaring_new_is_not_suggested_for_a_restarted_node() {
+fn run_and_init_warn_against_declaring_restarted_nodes_new() {
     let scene = Scene::of(LocalCluster::builder().durability(Durability::Volatile));
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0, 1, 2], Data::Lost);

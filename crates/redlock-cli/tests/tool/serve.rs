@@ -76,7 +76,7 @@ fn shutdown_during_an_outage_logs_orphaned_locks() {
 
 /// Without the wait, the node would take the lock after the end of the server.
 #[test]
-fn shutdown_waits_for_pending_releases() {
+fn shutdown_waits_for_paused_nodes_to_release_an_unconfirmed_lock() {
     let scene = Scene::new(3);
     let (tool, address) = serve(&scene, "");
     scene.cluster.pause(0).unwrap();

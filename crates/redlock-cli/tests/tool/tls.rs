@@ -37,7 +37,7 @@ fn an_empty_system_trust_store_is_a_settings_error() {
 
 /// Runs the manual's `openssl` command as printed, and with the constraint that is OpenSSL's default.
 #[test]
-fn self_signed_certificate_works_once_it_is_reissued() {
+fn self_signed_certificate_is_accepted_only_if_it_is_not_marked_as_a_ca() {
     let manual = include_str!("../../../../docs/connecting.md");
     let mut blocks = manual
         .split("```")

@@ -40,7 +40,7 @@ fn a_table_is_aligned_on_a_terminal_and_tab_separated_elsewhere() {
 }
 
 #[test]
-fn a_table_that_is_too_wide_wraps() {
+fn a_table_that_is_too_wide_is_split_and_repeats_its_first_column() {
     let narrow = bare(&table().render(terminal(20)));
     let expected = "NODE      ROLE\na:1       master\nbbbbb:22  master\n\n\
                         NODE      CLOCK\na:1       +1 ms\nbbbbb:22  +1 ms\n";

@@ -127,7 +127,7 @@ fn has_two_holders(rule: Rule, order: EventOrder) -> bool {
 }
 
 #[test]
-fn a_client_that_was_frozen_learns_that_its_lease_is_over() {
+fn shortening_the_lease_of_a_frozen_client_prevents_two_holders() {
     // At least two nodes must reply. With fewer replies, the client cannot tell a pause of its own
     // clock from a forward jump of a node's clock.
     let answers = [0b011, 0b101, 0b110, 0b111];

@@ -4,7 +4,7 @@ use super::keys::PREFIX_BYTES_MAX;
 use super::*;
 
 #[test]
-fn keys_begin_with_the_prefix() {
+fn keys_begin_with_the_prefix_and_invalid_prefixes_are_rejected() {
     let prefix = KeyPrefix::parse("größe:").unwrap();
     let resource = Resource::parse(&prefix, "job").unwrap();
     assert_eq!((resource.name(), resource.key()), ("job", "größe:job"));

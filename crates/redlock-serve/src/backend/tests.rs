@@ -23,7 +23,7 @@ async fn is_done(lock: &LockHandle, command: &str) -> bool {
 /// The bug: the host's entry stayed after the release. Names that were used once pushed out the
 /// lock of a late holder, whose `DEL` then ended the lock of another host.
 #[tokio::test(start_paused = true)]
-async fn released_locks_do_not_evict_entries_of_held_locks() {
+async fn a_release_clears_the_last_lock_records_of_connection_and_host() {
     let cluster = InProcessCluster::new();
     let lock = job(&cluster).await;
     assert!(is_done(&lock, "SET job me NX EX 5").await);

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_malformed_request_closes_the_connection() {
+fn malformed_http_or_oversized_requests_are_parse_errors() {
     let long = format!("*1\r\n${}\r\n", REQUEST_BYTES_MAX + 1);
     for wrong in [
         "POST / HTTP/1.1\r\n",

@@ -141,7 +141,7 @@ const DIFFERENT: [Difference; 14] = [
 ];
 
 #[test]
-fn differences_from_redis_match_the_documented_list() {
+fn the_server_replies_like_redis_except_for_known_differences() {
     let one = LocalCluster::start(1).unwrap();
     let nodes = LocalCluster::start(3).unwrap();
     let options = Options::default();

@@ -414,7 +414,7 @@ fn pooled_connections_can_delete_locks_of_their_host() {
 /// The bug: after one holder that was late, the next correct `DEL` was refused, and all runs were skipped until
 /// that lock expired.
 #[test]
-fn a_late_holder_does_not_block_the_next_release() {
+fn a_client_whose_lock_expired_can_acquire_and_release_it_again() {
     let conversation = "
         a: SET k a NX PX 100 => +OK
         a: EXISTS k ~> :0
@@ -725,7 +725,7 @@ fn shutdown_completes_running_commands() {
 }
 
 #[test]
-fn a_server_with_a_certificate_accepts_only_tls() {
+fn a_server_with_a_certificate_answers_ping_over_tls() {
     let directory = tempfile::tempdir().unwrap();
     let [cert_file, key_file] = ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
     let key = rcgen::KeyPair::generate().unwrap();

@@ -2,7 +2,7 @@ use super::super::port::ReservedPort;
 use super::*;
 
 #[test]
-fn a_directive_is_one_line() {
+fn a_directive_with_a_newline_or_a_malformed_name_is_rejected() {
     let table = [
         (("maxclients", "100"), true),
         (("user", "alice on >secret ~* +@all"), true),

@@ -46,7 +46,7 @@ fn short(violation: &Violation) -> String {
 }
 
 #[test]
-fn a_semaphore_has_no_more_holders_than_permits() {
+fn more_concurrent_holders_than_permits_are_reported_as_a_violation() {
     let three = [
         held("a", 10, 20, 1),
         held("b", 15, 30, 2),
@@ -154,7 +154,7 @@ fn some_client_must_acquire_within_the_bound() {
 }
 
 #[test]
-fn no_key_outlives_its_release() {
+fn a_leftover_key_is_a_violation_unless_its_holder_crashed() {
     let left = |resource: &str| LeftKey {
         node: "n1".to_owned(),
         resource: resource.to_owned(),
@@ -301,7 +301,7 @@ fn a_loss_must_be_timely_and_final() {
 }
 
 #[test]
-fn a_store_accepts_no_smaller_token() {
+fn an_accepted_write_with_a_smaller_fencing_token_is_reported_as_stale() {
     let write = |client: &str, resource: &str, fencing_token, answer| Write {
         client: client.to_owned(),
         resource: resource.to_owned(),

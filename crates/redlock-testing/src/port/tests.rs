@@ -20,7 +20,7 @@ fn a_reserved_port_is_not_given_twice_and_is_free_for_a_server() {
 }
 
 #[test]
-fn a_port_with_a_listener_is_skipped() {
+fn reserving_an_occupied_or_invalid_port_fails() {
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     assert!(
         ReservedPort::reserve_chosen(server.local_addr().unwrap().port(), ExtraPorts::None)

@@ -200,7 +200,7 @@ async fn append(store: &ThrottledStore<InMemory>, path: &Path, fence: i64, holde
 /// A holder's future sleeps before each request, so each poll after a sleep makes one request. Ten
 /// steps cover both holders, including the repeated stamps.
 #[tokio::test]
-async fn an_object_store_loses_no_update() {
+async fn a_fenced_object_loses_no_update_in_any_interleaving_of_two_holders() {
     let fences = stale_and_current().await.map(|guard| guard.fence());
     tokio::time::pause();
     let delays = ThrottleConfig {

@@ -95,7 +95,7 @@ fn an_empty_queue_argument_notifies_no_waiter() {
 }
 
 #[test]
-fn a_lock_is_removed_when_all_its_keys_are() {
+fn a_release_reply_counts_as_removed_only_if_every_key_was_removed() {
     for (bits, key, notified) in [
         (vec![1, 3, 1], KeyReply::Yes, vec![1]),
         (vec![1, 2, 0, 3], KeyReply::No, vec![1, 3]),

@@ -9,7 +9,7 @@ use crate::verification::support::Server;
 /// The bug: PEXPIRE came after the write. Where it was not permitted any more, a reader's key, an
 /// intent or a queue stayed forever, and a reader's key blocks all writers.
 #[test]
-fn no_key_is_created_without_an_expiry() {
+fn scripts_fail_and_leave_no_key_without_expiry_if_pexpire_is_denied() {
     let server = Server::start();
     server.run_command("SET written token PX 600000");
     server.run_command("ACL SETUSER default -pexpire");
@@ -29,7 +29,7 @@ fn no_key_is_created_without_an_expiry() {
 /// The bug: the release took a lock that it could not read for another owner's, and the lock stayed
 /// for its whole TTL.
 #[test]
-fn an_unreadable_lock_is_not_reported_as_released() {
+fn release_scripts_fail_and_keep_the_key_if_a_needed_command_is_denied() {
     let server = Server::start();
     let (owner, reader) = ("SET lock token", "ZADD lock 1 token");
     server.run_command(reader);

@@ -344,7 +344,7 @@ fn a_queue_expires_and_its_ttl_is_never_shortened() {
 /// Clients in a long queue poll rarely. Without a notification, a writer that has become first
 /// would not block new readers.
 #[test]
-fn first_client_of_a_long_queue_is_notified_of_its_rank() {
+fn a_client_is_notified_when_it_becomes_first_in_a_long_queue() {
     let (server, mut clients) = Server::start().with_waiting("a b c");
     server.leave("a");
     assert_eq!(server.release("me"), 3);

@@ -58,7 +58,7 @@ fn errors_without_a_code_are_classified_by_text() {
 }
 
 #[test]
-fn only_unsolicited_server_errors_count_as_a_cause() {
+fn first_bytes_are_a_failure_only_for_a_connection_refusal_or_a_tls_alert() {
     let kind = |bytes: &[u8]| from_first_bytes(bytes).map(|failure| failure.kind());
     assert_eq!(
         kind(b"-ERR max number of clients reached\r\n"),

@@ -55,7 +55,7 @@ fn sentinel_at_two_addresses_counts_once() {
 }
 
 #[test]
-fn later_epoch_of_a_duplicate_is_kept() {
+fn no_master_is_chosen_if_a_duplicate_reply_names_another_in_a_later_epoch() {
     let mut round = replies("ab", "abc");
     round.push(reply(SHARED, 'a', "bc"));
     let report = round[2].1.as_mut().unwrap();
@@ -70,7 +70,7 @@ fn later_epoch_of_a_duplicate_is_kept() {
 }
 
 #[test]
-fn sentinel_without_run_id_is_not_added_to_discovered_ones() {
+fn a_sentinel_without_a_run_id_does_not_complete_a_majority_with_discovered_ones() {
     let mut round = vec![reply(SHARED, 'a', "bc"), reply('a', 'a', "bc")];
     round[0].1.as_mut().unwrap().run_id = None;
     assert!(

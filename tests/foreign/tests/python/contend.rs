@@ -39,7 +39,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn validity_windows_do_not_overlap_and_all_clients_progress() {
+async fn python_and_rust_clients_exclude_each_other_and_progress_during_node_restarts() {
     if environment::python().is_none() {
         return;
     }

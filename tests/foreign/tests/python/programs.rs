@@ -108,7 +108,7 @@ impl Program {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_get_the_reply_of_a_single_redis_or_an_error() {
+async fn lock_server_gives_third_party_clients_the_results_of_redis_or_an_error() {
     let one = LocalCluster::start(1).unwrap();
     let nodes = LocalCluster::start(3).unwrap();
     let builder = Redlock::builder().nodes(nodes.urls());

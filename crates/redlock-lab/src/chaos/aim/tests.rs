@@ -129,7 +129,7 @@ fn a_holder_is_not_paused_for_ever_if_no_other_instance_wants_its_lock() {
 
 /// The bug: a slow kill counted as a miss, because the lock had expired when it was confirmed.
 #[test]
-fn a_fault_that_is_confirmed_after_the_expiry_is_a_hit() {
+fn a_fault_confirmed_only_after_the_lock_was_taken_over_counts_as_a_hit() {
     let mut scene = Scene::new();
     scene.take(0, "a", 1000);
     scene.apply(1000);

@@ -241,7 +241,7 @@ fn loss_is_not_late_if_the_holder_did_not_run() {
 
 /// The bug: each time before the first fault was shown as 0.
 #[test]
-fn violation_during_startup_has_its_time() {
+fn violation_during_startup_is_timed_from_the_start_of_the_run() {
     let mut log = run(1);
     log.started_at = at(0);
     log.began_at = at(9_000);
@@ -295,7 +295,7 @@ fn losses_must_be_timely_and_final() {
 }
 
 #[test]
-fn a_renewed_lease_lasts_until_its_last_deadline() {
+fn an_acquisition_during_another_clients_renewed_lease_is_an_overlap() {
     let mut log = run(2);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
     say(
@@ -411,7 +411,7 @@ fn faults_that_piled_up_have_not_been_tested() {
 }
 
 #[test]
-fn a_key_without_a_holder_is_gone_soon() {
+fn a_lingering_key_without_a_holder_is_a_violation_unless_a_fault_explains_it() {
     let left = |value: &str, first: u64, last: u64, hits: &[(FaultAction, u64, u64)]| {
         let mut log = run(2);
         // The hold's token is `client-0.1:1`.
@@ -489,7 +489,7 @@ fn a_run_is_clean_only_when_each_named_fault_was_played() {
 }
 
 #[test]
-fn failed_acquisitions_are_reported_with_their_reason() {
+fn consecutive_failed_acquisitions_are_reported_as_one_starvation() {
     let mut log = run(3);
     log.nodes = ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec();
     hold(&mut log, 0, [0, 10, 20, 3000], 1);

@@ -3,7 +3,7 @@ use super::*;
 /// The bug: a run on a busy machine was not clean, because no moment was found at which all clients
 /// had all nodes.
 #[test]
-fn a_node_is_found_once() {
+fn a_node_that_was_reachable_once_is_no_longer_listed_as_disconnected() {
     let mut log = RunLog::new(1, vec!["one".into(), "two".into()]);
     let steps: [(&[usize], &str, &str); 4] = [
         (

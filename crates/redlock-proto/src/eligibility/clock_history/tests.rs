@@ -110,7 +110,7 @@ proptest! {
     /// A clock within the drift never costs a vote, however long round trips take and whenever it
     /// is read.
     #[test]
-    fn a_clock_within_the_drift_keeps_its_vote(
+    fn a_clock_within_the_allowed_drift_is_never_reported_as_jumping(
         rate in -0.01f64..=0.01,
         readings in prop::collection::vec((1u64..2_000, 0u64..300, 0.0f64..=1.0), 1..100),
     ) {

@@ -32,7 +32,7 @@ fn delay(jumps: &ClockJumps, node: usize) -> Option<(Duration, Moment)> {
 }
 
 #[test]
-fn a_pause_of_the_client_clock_delays_grants_only_briefly() {
+fn an_equal_jump_on_a_majority_of_nodes_delays_grants_only_briefly() {
     let mut jumps = empty_log(3);
     assert!(read(&mut jumps, 0, 10, 3), "all are to be read");
     assert_eq!(
@@ -53,7 +53,7 @@ fn a_pause_of_the_client_clock_delays_grants_only_briefly() {
 /// The bug: after a pause of the client's machine, a lease seemed valid if one node was silent and
 /// another had renewed it.
 #[test]
-fn a_pause_of_the_client_clock_also_applies_to_silent_nodes() {
+fn a_jump_seen_on_a_majority_of_nodes_is_also_assumed_for_silent_nodes() {
     let mut jumps = empty_log(3);
     read(&mut jumps, 0, 10, 3);
     let since =
@@ -66,7 +66,7 @@ fn a_pause_of_the_client_clock_also_applies_to_silent_nodes() {
 
 /// The bug: a delayed reply made a lease end too late by the length of the delay.
 #[test]
-fn a_lease_is_shortened_by_the_uncertainty_of_a_clock_reading() {
+fn the_maximum_jump_includes_the_round_trip_of_its_clock_reading() {
     let mut jumps = empty_log(1);
     let reading = ClockReading {
         sent: at(10),
@@ -81,7 +81,7 @@ fn a_lease_is_shortened_by_the_uncertainty_of_a_clock_reading() {
 /// The bug: the second jump replaced the first. The lease then outlasted its keys, and another
 /// client acquired the lock.
 #[test]
-fn a_long_lease_is_shortened_by_all_jumps_since_its_acquisition() {
+fn jumps_since_a_given_time_are_summed_and_very_old_ones_are_dropped() {
     let mut jumps = empty_log(1);
     for second in [10, 100, 200, 2_000] {
         read(&mut jumps, 0, second, 3);

@@ -123,7 +123,7 @@ impl Deployment {
 /// A client never reaches `c`, and adopts its id from the records. Then `c` is wiped. The bug: if
 /// the former id sorted after the new one, the client kept announcing it, and `c` had no vote.
 #[test]
-fn a_client_that_never_reached_a_node_follows_its_new_id() {
+fn a_wiped_node_votes_again_although_another_client_cannot_reach_it() {
     for clock_guard in [GuardMode::On, GuardMode::Off] {
         for new_id in [0xc1, 0xbf] {
             let mut deployment = Deployment {
@@ -146,7 +146,7 @@ fn a_client_that_never_reached_a_node_follows_its_new_id() {
 /// One client loses its connection to `c` before `c` is wiped, and another just afterwards. The
 /// bug: each adopted the id that the other had seen, so the former id stayed in use.
 #[test]
-fn a_client_that_has_seen_the_new_id_does_not_adopt_the_former_one() {
+fn a_wiped_node_votes_although_cut_off_clients_last_saw_different_ids_of_it() {
     let mut deployment = Deployment::new();
     let mut early = deployment.start(&[A, B, C]);
     let mut late = deployment.start(&[A, B, C]);
@@ -163,7 +163,7 @@ fn a_client_that_has_seen_the_new_id_does_not_adopt_the_former_one() {
 
 /// Another server stands in for `c` for a while. The id that appeared last is then the stale one.
 #[test]
-fn a_client_that_never_reached_a_node_follows_the_return_of_its_former_server() {
+fn a_server_swapped_out_and_back_votes_although_another_client_cannot_reach_it() {
     let mut deployment = Deployment::new();
     let mut connected = deployment.start(&[A, B, C]);
     let mut cut_off = deployment.start(&[A, B, C]);
@@ -177,7 +177,7 @@ fn a_client_that_never_reached_a_node_follows_the_return_of_its_former_server() 
 
 /// The clock of `a` is set back, so its record dates the last contact with `c` to the future.
 #[test]
-fn a_clock_that_was_set_back_does_not_keep_a_former_id_in_use() {
+fn a_wiped_node_votes_again_although_the_clock_of_a_peer_was_set_back() {
     let mut deployment = Deployment::new();
     deployment.servers[A].clock_lead = Duration::from_secs(3600);
     let mut connected = deployment.start(&[A, B, C]);
@@ -261,7 +261,7 @@ fn the_downtime_of_a_node_does_not_close_a_change() {
 /// quorum then has two nodes of the former list. The bug: its clients counted as clients of that
 /// list, for good.
 #[test]
-fn a_raised_quorum_survives_new_ids_after_a_change() {
+fn a_grown_list_with_a_raised_quorum_votes_after_wipes_and_the_old_list_does_not() {
     let five = [A, B, C, D, E];
     let mut deployment = Deployment::new();
     let mut both = deployment.start_change(&[A, B, C], &five);

@@ -154,7 +154,7 @@ fn a_change_advances_once_clients_of_the_old_list_are_gone() {
 /// The bug: clients of the next list alone had votes, because each quorum of the present one had
 /// one of their nodes, until its clients met the node that had been down.
 #[test]
-fn a_returning_node_does_not_admit_clients_with_disjoint_quorums() {
+fn a_change_with_an_unseen_node_never_admits_old_and_new_lists_together() {
     let votes = |node: &Node, lists: &[&str]| {
         let votes = lists.iter().map(|list| node.bar(list).is_none());
         votes.collect::<Vec<_>>()
@@ -233,7 +233,7 @@ fn reverting_a_completed_change_readmits_the_old_list_and_retires_the_new() {
 /// was done, let clients of that list vote as soon as the next change to it began. Together with a
 /// node that was down before, they had a quorum beside clients of the list in use.
 #[test]
-fn no_client_votes_early_after_a_change_back_that_nodes_have_missed() {
+fn a_change_back_that_nodes_have_missed_never_gives_both_lists_a_quorum() {
     let quorum = |are_so: [bool; 3]| are_so.into_iter().filter(|is_so| *is_so).count() >= 2;
     let mut in_use = 0;
     // The node that is down while the change back begins, while it is closed, and while it is done;
@@ -390,7 +390,7 @@ fn a_completed_change_does_not_block_a_server_replacement() {
 
 /// Another server has taken the place of `x` before clients change back.
 #[test]
-fn a_change_back_to_a_list_with_another_server_forgets_the_first_change() {
+fn a_change_back_to_the_old_list_with_one_replaced_server_admits_that_list() {
     let done = Node::new().changed("3 of a b c x > 3 of c d e f");
     let back = done.later(150).changed("3 of c d e f > 3 of a b c y");
     assert_eq!(back.bar("3 of a b c y"), None);
@@ -445,7 +445,7 @@ fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
 /// `c` dies, and `a` restarts as `y` before the change. The record cannot tell which of the two is
 /// dead.
 #[test]
-fn each_node_that_may_be_the_dead_one_stays_excluded() {
+fn a_list_with_an_id_that_may_be_the_replaced_dead_node_is_refused_as_retired() {
     let done = Node::of_list(OLD).changed("2 of b y ~ > 2 of b d y");
     let node = done.later(100).introduced("2 of b x y");
     assert_eq!(node.bar("2 of b x y"), None);
@@ -591,7 +591,7 @@ fn only_a_complete_membership_that_matches_the_reachable_nodes_is_adopted() {
 }
 
 #[test]
-fn an_unseen_node_is_filled_in_once_the_change_is_abandoned() {
+fn an_unseen_node_of_a_completed_change_is_filled_in_once_the_change_is_unused() {
     let change = "2 of a b ~ > 2 of a b d";
     let done = Node::of_list(OLD).changed(change);
     for (pause, client, is_filled_in) in [
@@ -633,7 +633,7 @@ fn voter_sets_may_be_equal_if_unseen_nodes_explain_every_difference() {
 /// and gets the id `x`. Their set still intersects the former one, but not the recorded next one.
 /// The bug: the change refused them as clients of the former set, for good.
 #[test]
-fn a_restart_after_a_completed_change_locks_nobody_out() {
+fn the_new_list_is_admitted_if_a_node_gets_a_new_id_after_a_completed_change() {
     for (change, after_restart) in [
         ("2 of a b > 2 of a b c", "2 of a b x"),
         ("3 of a b c d > 3 of a b c d e", "3 of a b c d x"),
@@ -651,7 +651,7 @@ fn a_restart_after_a_completed_change_locks_nobody_out() {
 
 /// The same after a change that was abandoned. The bug: it refused them as clients of the next set.
 #[test]
-fn a_restart_after_an_abandoned_change_locks_nobody_out() {
+fn a_list_with_a_new_node_id_is_refused_until_an_unfinished_change_expires() {
     let node = Node::new().used("2 of a b c > 2 of a b", 2);
     let refusal = Some(MembershipRefusal::ChangeNotDone);
     assert_eq!(node.bar("2 of a b x"), refusal);
@@ -729,7 +729,7 @@ fn a_retired_list_with_a_raised_quorum_and_new_ids_stays_refused() {
 /// Five nodes shrink to three, which grow to five others. The bug: a client of the first list was
 /// compared only with the second, and its quorum `a b d` missed the quorum `c f g`.
 #[test]
-fn a_retired_list_must_intersect_the_latest_list() {
+fn a_former_list_is_refused_once_its_quorums_can_miss_those_of_the_latest_list() {
     let node = Node::new().changed("3 of a b c d e > 2 of a b c");
     assert_eq!(node.bar("3 of a b c d ~"), None);
     let node = node.changed("2 of a b c > 3 of a b c f g");
@@ -763,7 +763,7 @@ fn an_earlier_change_recorded_late_lifts_no_exclusion() {
 /// both lists announces the change without `e`, and exits. The bug: that form restarted, no client
 /// was left to finish it, and it refused the new list for good.
 #[test]
-fn two_clients_with_different_unseen_nodes_do_not_restart_a_change() {
+fn a_completed_change_stays_completed_when_clients_have_different_unseen_nodes() {
     let node = Node::new().changed(BOTH).told("2 of d e ~");
     let node = node.told("2 of a b c > 2 of c d ~");
     assert_eq!(node.used(NEW, 100).votes(), "both new");

@@ -176,7 +176,7 @@ fn writes_missing_on_a_promoted_replica_are_not_a_rollback() {
 }
 
 #[test]
-fn a_rollback_counts_as_one_state_loss() {
+fn a_missing_version_is_recorded_as_a_rollback_and_then_counts_as_included() {
     let old = durable();
     let lacks = change("r2", 6);
     assert!(!old.includes_version(&lacks) && old.includes_version(&old.version()));
@@ -227,7 +227,7 @@ fn recorded_times_are_clamped_after_the_clock_is_set_back() {
 }
 
 #[test]
-fn evictions_are_noticed_also_by_another_process() {
+fn evictions_are_detected_after_a_restart_resets_the_eviction_counter() {
     let some = Observation {
         evicted_keys: 5,
         ..observation_at(20, "r1")
@@ -478,7 +478,7 @@ fn longest_retention_applies_while_its_client_may_be_active() {
 /// A server of this machine restarts at 45 s, and its first client comes at 50 s. The bug: the node
 /// counted as intact only from then, so that the first lock after a night took 22 s.
 #[test]
-fn an_unused_server_is_intact_since_its_start() {
+fn an_unused_server_is_recorded_as_unused_since_its_start_unless_it_kept_state() {
     let mut unused = Observation {
         unused_for: Some(Duration::from_secs(5)),
         durability: WEAK,

@@ -118,7 +118,7 @@ fn quarantine_lasts_for_max_ttl_plus_drift_and_margin() {
 
 /// A newcomer starts servers on this machine, and a client some seconds later.
 #[test]
-fn new_local_nodes_are_intact_since_process_start() {
+fn quarantine_of_an_unused_node_counts_from_its_start_only_if_all_nodes_are_local() {
     for (are_here, until) in [(true, 114), (false, 123)] {
         let guard = RestartGuard {
             all_nodes_local: are_here,
@@ -190,7 +190,7 @@ fn eviction_quarantines_a_node_unless_allowed() {
 
 /// The bug: "it is new or has lost its data" of a node whose record was evicted with the locks.
 #[test]
-fn an_evicted_record_does_not_make_a_node_new() {
+fn a_node_whose_record_was_evicted_is_quarantined_with_eviction_as_the_cause() {
     let evicted = judged(|known| {
         known[0] = node("a", 90);
         known[0].record_mut().last_eviction = Some(clock(90));
@@ -278,7 +278,7 @@ fn a_later_list_does_not_quarantine_established_nodes() {
 }
 
 #[test]
-fn a_node_votes_once_it_is_announced_to_all_peers() {
+fn a_node_counts_as_announced_once_all_reachable_peers_were_told_a_list_with_it() {
     for (told, is_up, expected) in [
         (WITHOUT, true, true),
         ("2 of b c ~", true, false),
@@ -309,7 +309,7 @@ fn no_node_votes_while_a_reachable_node_excludes_our_list() {
 }
 
 #[test]
-fn a_lease_spans_several_observation_intervals() {
+fn the_observation_interval_is_an_eighth_of_the_ttl_within_fixed_bounds() {
     for (ttl, every) in [(10, 250), (8_000, 1_000), (60_000, 2_500)] {
         let every = Duration::from_millis(every);
         assert_eq!(observation_interval(Ttl::from_millis(ttl)), every);
@@ -337,7 +337,7 @@ fn an_intersecting_list_causes_no_quarantine() {
 
 /// A client with our list notices `d` within 30.25 s, the period in which a membership is in use.
 #[test]
-fn clients_that_keep_ignoring_a_node_are_a_conflict() {
+fn a_node_is_refused_as_conflicting_if_a_list_without_it_stays_in_use() {
     let left = MembershipUsage {
         was_left_by_client: true,
         ..used(0, 100)

@@ -202,7 +202,7 @@ fn a_node_that_refuses_observations_is_down_and_votes_until_its_observation_is_s
 }
 
 #[test]
-fn one_server_votes_under_one_name() {
+fn a_second_node_that_reaches_the_same_server_is_closed_as_a_duplicate() {
     let (mut client, [mut first, ..]) = running::<3>();
     let action = client.connect(side_connection(1), &mut first, at(1));
     assert_eq!(action, Action::Close(CloseReason::Duplicate(NODE)));
@@ -356,7 +356,7 @@ fn a_grant_with_a_slow_clock_reading_does_not_count() {
 }
 
 #[test]
-fn a_paused_client_has_stale_observations() {
+fn old_observations_are_reported_as_stale_only_while_a_quorum_is_connected() {
     let (mut client, _) = running::<3>();
     assert!(!client.snapshot().has_stale_observations(at(5)));
     assert!(client.snapshot().has_stale_observations(at(7)));
@@ -584,7 +584,7 @@ fn a_node_that_loads_a_backup_is_quarantined_as_rolled_back() {
 }
 
 #[test]
-fn vouching_for_new_nodes_covers_a_flush_but_not_another_server() {
+fn a_flushed_node_votes_at_once_only_if_assumed_lock_free_and_not_restarted() {
     for (new_nodes, is_restarted, is_replaced) in [
         (NewNodeAssumption::HoldNoLocks, false, false),
         (NewNodeAssumption::HoldNoLocks, true, true),

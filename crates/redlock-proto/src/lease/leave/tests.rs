@@ -66,7 +66,7 @@ fn nothing_is_sent_after_the_expiry() {
 }
 
 #[test]
-fn denials_of_the_first_command_are_a_loss() {
+fn leave_reports_a_lost_lock_if_a_majority_denies_its_first_command() {
     let mut state = sent(60_000, 9_000);
     state.handle_vote(NodeId(0), Vote::Denied);
     state.handle_vote(NodeId(1), Vote::Denied);

@@ -38,7 +38,7 @@ fn renewals_are_staggered_within_a_third_of_the_ttl() {
 /// The bug: a lease of ten minutes was renewed after three. By then two of three nodes that had
 /// lost their data voted again, and let a second holder in.
 #[test]
-fn a_long_lease_is_renewed_within_the_quarantine_of_a_node_that_forgot_it() {
+fn a_lease_with_a_ttl_of_a_day_is_renewed_at_least_every_seven_seconds() {
     let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
     let day = Ttl::from_duration(Duration::from_secs(86_400));
     let mut renewal = RenewalState::new(day, at(0), 1.0);

@@ -308,7 +308,7 @@ fn an_extension_needs_a_quorum_and_never_shortens() {
 }
 
 #[test]
-fn a_denied_extension_removes_the_nodes_vote() {
+fn a_denied_extension_ends_a_lease_that_is_held_on_a_bare_quorum() {
     let mut hold = held();
     hold.extended(1, 500, 501, Vote::Denied);
     assert_eq!(hold.deadline(at(501)), None);

@@ -18,7 +18,7 @@ fn first(clocks: impl IntoIterator<Item = u64>) -> Vec<(NodeId, u64)> {
 }
 
 #[test]
-fn fewer_clocks_than_a_quorum_give_no_verdict() {
+fn fewer_clocks_than_a_quorum_neither_confirm_nor_reject_our_clock() {
     assert_eq!(skew_from_median(of(3), &first([5_000]), 0), Duration::ZERO);
     assert!(!is_confirmed_by_quorum(of(3), first([5_000]), 5_000, MAX));
     assert!(!is_confirmed_by_quorum(
@@ -111,7 +111,7 @@ fn a_minority_of_wrong_clocks_never_refuses_a_right_one() {
 proptest! {
     /// The unmet nodes may have any clocks.
     #[test]
-    fn a_clock_is_refused_only_if_it_is_far_from_the_median_of_all_nodes(
+    fn skew_measured_on_some_nodes_never_exceeds_skew_measured_on_all_nodes(
         all in prop::collection::vec(0u64..400, 1..8),
         met in 0usize..8,
         ours in 0u64..400,

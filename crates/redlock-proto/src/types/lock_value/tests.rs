@@ -2,7 +2,7 @@ use super::*;
 use crate::types::Token;
 
 #[test]
-fn owner_is_the_text_before_the_random_part() {
+fn owner_request_time_and_custom_value_are_parsed_from_a_lock_value() {
     let owner = |value: &[u8]| LockValue::new(value).readable_owner();
     assert_eq!(owner(Token::new("host:12", 7).as_bytes()), "host:12");
     let leader = crate::types::format_leader_label(7, 8, "host:80");

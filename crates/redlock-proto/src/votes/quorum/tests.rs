@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn any_two_quorums_intersect_and_bounds_are_kept() {
+fn only_quorum_sizes_from_a_majority_to_all_nodes_are_accepted() {
     for nodes in 1..=NODES_MAX {
         let majority = Quorum::majority(nodes);
         assert!(

@@ -104,7 +104,7 @@ fn a_node_counts_once() {
 }
 
 #[test]
-fn nodes_that_are_silent_when_time_is_up_have_no_vote() {
+fn a_failed_round_is_contended_only_if_a_quorum_of_nodes_has_replied() {
     for (granted, denied, expected) in [
         (0, 0, Err(RoundFailure::NoQuorum)),
         (2, 0, Err(RoundFailure::NoQuorum)),
@@ -131,7 +131,7 @@ fn a_lock_is_denied_when_no_quorum_can_have_its_keys() {
 
 /// The bug: a round ended early with one denial, and the others seemed to be down.
 #[test]
-fn one_denial_does_not_decide_a_round() {
+fn a_denial_and_a_grant_together_are_a_quorum_of_replies() {
     let mut round = Round::new(Quorum::new(3, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Denied);
     assert!(!round.has_quorum_of_replies());
@@ -140,7 +140,7 @@ fn one_denial_does_not_decide_a_round() {
 }
 
 #[test]
-fn a_tie_of_four_votes_fails_both_attempts() {
+fn two_grants_and_two_denials_of_four_nodes_fail_the_round_as_contended() {
     // node-redlock waits forever in this case, because it gives up only on a quorum of denials.
     let mut round = Round::new(Quorum::new(4, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Granted);

@@ -41,7 +41,7 @@ fn waiting(reply: QueueReply) -> HeadState {
 }
 
 #[test]
-fn after_a_denial_only_the_queue_node_is_polled() {
+fn after_a_denial_the_head_registers_in_the_queue_and_attempts_on_its_turn() {
     let mut head_state = HeadState::new(false);
     assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
     head_state.lose();
@@ -76,7 +76,7 @@ fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
 }
 
 #[test]
-fn head_polls_once_a_second_regardless_of_the_reply() {
+fn head_polls_within_a_second_if_the_holder_has_a_long_ttl_or_none() {
     for reply in [others(60_000), QueueReply::HeldWithoutExpiry] {
         for random in [NONE, ALL] {
             let mut head_state = waiting(reply);
@@ -144,7 +144,7 @@ fn without_notifications_the_first_in_line_polls_most_often() {
 /// The bug: the next head slept until its next poll, although the lock was free. A notified client
 /// asks all nodes at once; when it is dropped half way, the next one does.
 #[test]
-fn next_waiter_repeats_a_cancelled_attempt() {
+fn an_attempt_stays_due_after_a_notification_until_its_result_is_reported() {
     for reply in [
         others(10_000),
         QueueReply::HeldWithoutExpiry,

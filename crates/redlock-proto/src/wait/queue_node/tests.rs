@@ -20,7 +20,7 @@ fn among(key: &str, nodes: &[usize]) -> usize {
 }
 
 #[test]
-fn the_order_of_the_configuration_does_not_matter() {
+fn the_choice_of_the_queue_node_does_not_depend_on_the_order_of_nodes() {
     for i in 0..100 {
         let key = format!("job-{i}");
         assert_eq!(among(&key, &[0, 1, 2, 3, 4]), among(&key, &[3, 1, 4, 0, 2]));

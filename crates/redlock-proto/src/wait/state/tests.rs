@@ -212,7 +212,7 @@ fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
 }
 
 #[test]
-fn a_single_attempt_gives_up_where_others_would_sleep() {
+fn a_single_attempt_gives_up_if_another_waiter_is_ahead() {
     let claim = Claim::mutex("job");
     let expected = RegisterReply {
         reply: QueueReply::OtherNotified(NODE_TIMEOUT),

@@ -69,7 +69,7 @@ fn a_bounded_try_doubles_its_backoff_and_ends_within_its_limit() {
 }
 
 #[test]
-fn a_retry_that_is_cut_short_does_not_report_an_outage() {
+fn only_a_bounded_try_reports_the_split_vote_if_its_retry_runs_out_of_time() {
     for (kind, expected) in [(TryKind::Bounded, "split"), (TryKind::Confirmed, "outage")] {
         let mut state = started(kind);
         state.handle_failed(SPLIT, "split", at(10), HALF);

@@ -18,7 +18,7 @@ fn tls_is_used_only_without_a_plain_port() {
 /// The bug: docker 29 says "invalid IP" of a container on the host's network, which was mistaken
 /// for a stopped container.
 #[test]
-fn host_network_container_uses_the_host_address() {
+fn host_network_container_uses_loopback_and_others_need_their_own_address() {
     let host = |found| {
         parse_inspect_output(found)
             .map(|(image, network, address)| format!("{image} {network} {address}"))
@@ -71,7 +71,7 @@ fn arguments_keep_their_spaces() {
 }
 
 #[test]
-fn port_and_password_are_read_from_image_conventions() {
+fn port_and_password_are_read_from_options_or_else_from_the_environment() {
     let words = "sh -c exec redis-server --port 7001 --requirepass p REDIS_PASSWORD=q A=";
     let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
     let value = |option, variable| option_or_env(&words, option, variable);

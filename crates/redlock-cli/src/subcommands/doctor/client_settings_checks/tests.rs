@@ -81,7 +81,7 @@ fn an_even_node_count_or_a_single_node_gets_a_note() {
 }
 
 #[test]
-fn a_clock_that_runs_faster_than_the_drift_allows_is_a_problem() {
+fn clock_rate_is_reported_only_if_it_certainly_exceeds_the_drift_factor() {
     let message = "its clock rate differs from this machine's by -2.0 %, but clock_drift_factor allows only \
          1 %";
     // The first rate is not certain, and may be within the bound.

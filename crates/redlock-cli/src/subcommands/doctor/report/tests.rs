@@ -4,7 +4,7 @@ use super::*;
 
 /// The bug: "no quorum: 3 of 5 nodes vote, 3 have to agree".
 #[test]
-fn report_claims_no_sufficient_vote_count_during_a_membership_change() {
+fn summary_of_a_membership_change_says_that_both_node_lists_need_a_quorum() {
     let quorum = QuorumStatus {
         nodes: 5,
         needed: 3,

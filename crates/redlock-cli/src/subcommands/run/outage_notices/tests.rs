@@ -3,7 +3,7 @@ use super::*;
 /// The bug: "enough nodes answer again" as soon as they did, while all were in quarantine for
 /// another 26 s.
 #[test]
-fn an_outage_ends_when_nodes_vote_again() {
+fn only_a_lasting_outage_is_reported_once_at_its_start_and_once_at_its_end() {
     let mut outage = OutageDetector::default();
     let mut check =
         |outlook, times| -> Vec<_> { (0..times).filter_map(|_| outage.update(outlook)).collect() };

@@ -101,7 +101,7 @@ fn max_ttl_is_lowered_at_most_to_its_default_if_restarts_cause_quarantine() {
 }
 
 #[test]
-fn the_drift_covers_slewed_clocks_and_what_was_measured() {
+fn new_drift_settings_are_proposed_if_too_small_or_the_floor_is_too_large() {
     let table = [
         (0.01, 0.0, Keep),
         (0.09, 0.0, Keep),
