@@ -128,8 +128,8 @@ matrix: servers ## run the tests on each of these servers, and write the table i
 model: ## search the models of fencing, of the guards and of a changing node list to their full bounds; prints the numbers of states
 	$(CARGO) test --release --locked -p redlock-proto --lib models:: -- --nocapture --test-threads 1
 
-mutants: ## run mutation tests on redlock-proto; SHARD=K/N tests a part; resumes after an interruption
-	@sh scripts/mutants.sh $(SHARD)
+mutants: ## run mutation tests on redlock-proto; PATHS="lease votes" or SHARD=K/N tests a part; resumes after an interruption
+	@SHARD=$(SHARD) sh scripts/mutants.sh $(PATHS)
 
 SCHEDULES ?= 4000
 schedules: ## explore thread interleavings with Shuttle: all of them in small tests, SCHEDULES (4000) in the others
