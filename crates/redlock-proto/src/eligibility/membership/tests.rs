@@ -825,3 +825,202 @@ fn replacing_a_dead_node_after_a_reverted_change_retires_the_restored_list() {
     let node = node.changed("2 of a b ~ > 2 of a b e").later(100).told(OLD);
     assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
 }
+
+const SECOND: u64 = 1_000_000;
+
+impl Node {
+    fn usage(&self, list: &str) -> MembershipUsage {
+        self.record.memberships[&Membership::from(list)]
+    }
+
+    fn observed(&self, observation: &Observation<'_>) -> Self {
+        Self {
+            record: NodeRecord::after_observation(Some(&self.record), observation),
+            now: observation.now,
+        }
+    }
+}
+
+#[test]
+fn a_server_that_has_just_started_knows_memberships_only_until_the_last_announcement() {
+    let node = Node::new().told(OLD).later(1000);
+    for (uptime, until) in [
+        (
+            Some(ALL_CLIENTS_OBSERVE_WITHIN),
+            node.usage(OLD).last_announced,
+        ),
+        (Some(ALL_CLIENTS_OBSERVE_WITHIN * 2), node.now),
+        (None, node.now),
+    ] {
+        let found = node.record.memberships_known_until(node.now, uptime);
+        assert_eq!(found, until, "{uptime:?}");
+    }
+}
+
+#[test]
+fn a_membership_inherits_the_age_of_its_predecessor() {
+    for (predecessor, left) in [("2 of a b ~", ""), ("2 of a b x", "2 of a b x")] {
+        let before = Node::new().told(predecessor);
+        let after = before.announced(OLD, left, false);
+        assert_eq!(
+            after.usage(OLD).first_announced,
+            before.now,
+            "{predecessor}"
+        );
+    }
+}
+
+#[test]
+fn only_a_pause_in_its_announcements_resets_the_age_of_a_voter_set() {
+    let first = Node::new().told(OLD);
+    assert_eq!(first.told(OLD).usage(OLD).first_announced, first.now);
+    let resumed = first.later(100).told(OLD);
+    assert_eq!(resumed.usage(OLD).first_announced, resumed.now);
+}
+
+#[test]
+fn a_node_accepts_the_reported_age_of_a_list_until_exactly_the_end_of_its_quarantine() {
+    let now = 1000 * SECOND;
+    let record = NodeRecord::after_observation(None, &Observation::of_durable(now));
+    let end = now + saturating_micros(record.max_announcement_gap());
+    let restarted = Node { record, now };
+    for (now, age) in [(end - 1, 60 * SECOND), (end, 0)] {
+        let node = restarted.observed(&Observation {
+            membership: OLD.into(),
+            membership_age: Duration::from_secs(60),
+            ..Observation::of_durable(now)
+        });
+        assert_eq!(now - node.usage(OLD).first_announced, age);
+    }
+}
+
+#[test]
+fn closed_changes_are_evicted_only_beyond_three_quarters_of_the_record() {
+    let reserved = MEMBERSHIPS_MAX * 3 / 4;
+    let changes = (0..reserved).map(|i| format!("2 of a b n{i} > 2 of a b n{}", i + 1));
+    let node = changes.fold(Node::new(), |node, change| node.changed(&change));
+    let node = (0..MEMBERSHIPS_MAX).fold(node, |node, i| node.told(&format!("1 of x{i}")));
+    let closed = node
+        .record
+        .memberships
+        .values()
+        .filter(|used| used.is_closed());
+    assert_eq!(closed.count(), reserved);
+}
+
+#[test]
+fn a_change_closes_only_once_its_age_and_the_uptime_exceed_the_in_use_period() {
+    let begun = Node::new().told(BOTH);
+    let period = begun.record.membership_in_use_period();
+    let longer = period + Duration::from_micros(1);
+    for (age, uptime, progress) in [
+        (period, longer, ChangeProgress::Begun),
+        (longer, period, ChangeProgress::Begun),
+        (longer, longer, ChangeProgress::Closed),
+    ] {
+        let node = begun.observed(&Observation {
+            membership: BOTH.into(),
+            uptime: Some(uptime),
+            ..Observation::of_durable(begun.now + saturating_micros(age))
+        });
+        assert_eq!(node.progress(BOTH), Some(progress), "{age:?} {uptime:?}");
+    }
+}
+
+#[test]
+fn an_abandoned_change_to_the_same_list_is_done_only_when_our_change_is_done() {
+    let abandoned = "2 of a b x > 2 of c d e";
+    let closed = Node::new().told(abandoned).later(100).used(BOTH, 40);
+    assert_eq!(closed.progress(abandoned), Some(ChangeProgress::Begun));
+    let done = closed.told_closed(BOTH);
+    assert_eq!(done.progress(abandoned), Some(ChangeProgress::Done));
+}
+
+#[test]
+fn closing_a_change_keeps_the_entry_of_its_next_list() {
+    let before = Node::new().told(NEW);
+    assert_eq!(before.changed(BOTH).usage(NEW), before.usage(NEW));
+}
+
+#[test]
+fn a_change_does_not_supersede_another_that_began_at_the_same_time() {
+    let node = Node::new().changed("1 of a > 2 of a b c");
+    let mut node = node.changed("2 of a b c > 3 of a b c d e");
+    assert_eq!(node.bar("3 of a d e ~ ~"), None);
+    for used in node.record.memberships.values_mut() {
+        used.first_announced = 0;
+    }
+    assert_eq!(node.bar("3 of a d e ~ ~"), Some(MembershipRefusal::Retired));
+}
+
+#[test]
+fn a_subset_inherits_priority_only_from_a_list_of_its_size_with_most_of_its_nodes() {
+    for (earlier, is_excluded) in [
+        ("3 of a b c x", false),
+        ("4 of a b c x", true),
+        ("3 of a b x y", true),
+        ("3 of a b c x y", true),
+    ] {
+        let node = Node::new().told(earlier).told("4 of a b c d e f g");
+        assert_eq!(
+            is_kept_out("3 of a b c d", &[&node]),
+            is_excluded,
+            "{earlier}"
+        );
+    }
+}
+
+/// Six ids are candidates for four unseen nodes, which makes 15 combinations.
+#[test]
+fn the_completions_of_a_change_fill_at_most_half_of_the_record() {
+    let node = Node::of_list("5 of a b c d e f g h i");
+    let node = node.changed("5 of a b c x y ~ ~ ~ ~ > 2 of a b c");
+    let node = node.later(100).told(OLD);
+    let changes = node
+        .record
+        .memberships
+        .keys()
+        .filter(|list| list.next.is_some());
+    assert_eq!(changes.count(), MEMBERSHIPS_MAX / 2);
+}
+
+#[test]
+fn an_unseen_node_is_not_guessed_if_the_complete_change_is_recorded() {
+    let incomplete = "2 of b y ~ > 2 of b d y";
+    let node = Node::of_list(OLD).changed("2 of b y z > 2 of b d y");
+    let node = node.told(incomplete).later(100).told("2 of b d y");
+    assert_eq!(node.progress(incomplete), None);
+    assert_eq!(node.progress("2 of b c y > 2 of b d y"), None);
+}
+
+/// `d` has replaced `c`, and then a change begins with one unseen node.
+#[test]
+fn an_older_list_names_an_unseen_node_only_if_it_was_announced_again_and_is_not_retired() {
+    let change = "2 of a b ~ > 2 of a b e";
+    let replacement = "2 of a b c > 2 of a b d";
+    let node = Node::of_list(OLD).introduced("2 of a b d");
+    let simultaneous = node.observed(&Observation {
+        membership: OLD.into(),
+        ..Observation::of_durable(node.now)
+    });
+    for (case, node, is_candidate) in [
+        ("not announced again", node.later(0), false),
+        ("announced together with d", simultaneous, false),
+        ("announced again", node.told(OLD), true),
+        ("in an open change", node.told(replacement), true),
+        ("retired", node.changed(replacement).told(OLD), false),
+    ] {
+        let record = node.told(change).record;
+        let ids = record.candidates_for_unseen(&change.into()).concat();
+        assert_eq!(ids.iter().any(|id| *id == "c"), is_candidate, "{case}");
+    }
+}
+
+#[test]
+fn two_unseen_nodes_are_filled_in_with_different_ids() {
+    let node = Node::of_list("3 of a b c d e").changed("3 of a b c ~ ~ > 2 of a b c");
+    let record = node.later(100).told(OLD).record;
+    let changes = record.memberships.keys().filter(|list| list.next.is_some());
+    let changes: Vec<_> = changes.map(Membership::to_string).collect();
+    assert_eq!(changes, ["3 of a b c d e > 2 of a b c"]);
+}

@@ -180,3 +180,20 @@ fn consecutive_leases_are_staggered_evenly() {
         assert!((23..=27).contains(&in_quarter.count()), "{start}");
     }
 }
+
+#[test]
+fn a_renewal_is_retried_after_a_twentieth_of_the_ttl_or_at_most_500_ms() {
+    for (ttl, interval) in [(1_000, 50), (60_000, 500)] {
+        let mut renewal = RenewalState::new(Ttl::from_millis(ttl), at(0), 1.0);
+        let due = renewal.next_check();
+        ask(&mut renewal, due);
+        assert_eq!(renewal.next_check(), due + Duration::from_millis(interval));
+    }
+}
+
+/// The period is 40 ms, so the grid step is 5 ms. Without the grid, the renewal is due at 43 ms.
+#[test]
+fn the_renewal_of_a_short_lease_is_rounded_down_to_an_eighth_of_its_period() {
+    let renewal = RenewalState::new(Ttl::from_millis(120), at(3), 1.0);
+    assert_eq!(renewal.next_check(), at(40));
+}

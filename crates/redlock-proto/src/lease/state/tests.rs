@@ -568,3 +568,47 @@ fn after_a_clock_jump_the_attempt_waits_until_its_grant_counts() {
     assert_eq!(hold.next_step(at(301)), AttemptStep::Held);
     assert_eq!(hold.deadline(at(301)), Some(at(700)));
 }
+
+#[test]
+fn a_term_that_a_quorum_accepts_wins_the_lock() {
+    let mut lease = asked(1, FenceProposal::Term(TOKEN));
+    lease.granted(0, RaiseOutcome::Raised);
+    assert_eq!(lease.next_step(at(2)), AttemptStep::Held);
+}
+
+#[test]
+fn a_quarantine_protects_only_a_grant_requested_before_the_state_loss() {
+    for (lost_at, deadline) in [(0, None), (1, Some(at(988)))] {
+        let mut lease = held();
+        lease.handle_state_loss(NodeId(1), at(lost_at));
+        lease.extended(1, 500, 501, Vote::Denied);
+        assert_eq!(lease.deadline(at(501)), deadline, "{lost_at}");
+    }
+}
+
+/// Two extensions are sent together, and the second reply is handled after the state loss.
+#[test]
+fn a_late_grant_with_the_same_deadline_does_not_hide_a_state_loss() {
+    let mut lease = held();
+    lease.extended(1, 300, 301, Vote::Granted);
+    lease.handle_state_loss(NodeId(1), at(400));
+    lease.extended(1, 300, 401, Vote::Granted);
+    assert_eq!(lease.last_vote(NodeId(1), at(401)), Vote::Denied);
+}
+
+#[test]
+fn a_lease_that_outlives_its_runtime_is_released_when_its_guard_is_dropped() {
+    let mut lease = held();
+    lease.end(EndReason::RuntimeEnded, at(10));
+    assert_eq!(lease.releases(), []);
+    assert!(lease.handle_guard_dropped());
+    assert_eq!(lease.releases().len(), 3);
+}
+
+#[test]
+fn an_abandoned_lease_is_not_released_when_its_guard_is_dropped() {
+    let mut lease = held();
+    lease.end(EndReason::Abandoned, at(10));
+    assert!(!lease.handle_guard_dropped());
+    assert_eq!(lease.releases(), []);
+}

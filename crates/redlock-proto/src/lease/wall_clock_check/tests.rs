@@ -139,3 +139,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn skew_is_measured_from_the_median_in_both_directions() {
+    let clocks = first([100, 500, 900]);
+    for ours in [200, 800] {
+        let skew = skew_from_median(of(3), &clocks, ours);
+        assert_eq!(skew, Duration::from_micros(300), "{ours}");
+    }
+}

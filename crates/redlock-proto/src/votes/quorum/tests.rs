@@ -172,3 +172,13 @@ fn silent_losses_are_tolerated_while_two_quorums_share_a_further_node() {
     let joint = of(4, 5).with_next(NodeSet::first_n(4), QuorumSize::Majority);
     assert_eq!(joint.unwrap().tolerated_silent_losses(), 1);
 }
+
+#[test]
+fn a_quorum_is_displayed_with_the_sizes_of_each_list() {
+    assert_eq!(Quorum::majority(3).to_string(), "2 of 3 nodes");
+    let quorum = joint(3, QuorumSize::Majority, 0..5, QuorumSize::Majority);
+    assert_eq!(
+        quorum.to_string(),
+        "2 of 3 nodes and 3 of 5 of the next list"
+    );
+}

@@ -198,3 +198,14 @@ fn a_vote_is_split_if_we_have_a_grant_and_no_rival_has_a_quorum() {
         assert_eq!(round.is_split_vote(rival), is_split, "{votes:?} {rival}");
     }
 }
+
+#[test]
+fn a_round_is_pending_until_it_is_won_or_has_failed() {
+    for vote in VOTES {
+        let mut round = Round::new(Quorum::majority(3));
+        round.handle_vote(NodeId(0), vote);
+        assert!(round.is_pending(), "{vote:?}");
+        round.handle_vote(NodeId(1), vote);
+        assert!(!round.is_pending(), "{vote:?}");
+    }
+}
