@@ -103,6 +103,9 @@ pub struct History {
     list: NodeList,
     /// The list before the last change.
     previous: Option<NodeList>,
+    /// The length of the longest retired list with a raised quorum. In a list that is not longer,
+    /// a new id can cause the lockout that docs/operations.md describes.
+    ambiguous_length: usize,
     /// The digits from which the current operation takes its choices.
     choices: usize,
 }
@@ -122,6 +125,7 @@ impl History {
             workload,
             list,
             previous: None,
+            ambiguous_length: 0,
             choices: 0,
         }
     }
@@ -163,7 +167,7 @@ impl History {
                 let servers = self.choose_servers(spare);
                 self.restart(&servers, Step::Start, &self.list.config());
             }
-            (Operation::RestartWithoutData, _) if spare > 0 => {
+            (Operation::RestartWithoutData, _) if spare > 0 && length > self.ambiguous_length => {
                 let servers = self.choose_servers(spare);
                 self.restart(&servers, Step::StartEmpty, &self.list.config());
             }
@@ -219,6 +223,10 @@ impl History {
             self.steps.push(Step::Pause(CHANGE_PAUSE));
         } else {
             self.deploy(&both, &next.config());
+        }
+        let length = self.list.servers.len();
+        if self.list.quorum > length / 2 + 1 {
+            self.ambiguous_length = self.ambiguous_length.max(length);
         }
         self.previous = Some(both.nodes);
         self.list = next;

@@ -5,6 +5,9 @@
 //! - No forgotten client has a quorum that is disjoint from a quorum of the list in use. A forgotten
 //!   client has a former list or a subset of it, with any quorum, and may be of version 0.1.5.
 //!
+//! The first check has one exception, which the histories leave out: a list with a raised quorum is
+//! retired, and a node of a list that is not longer then loses its data.
+//!
 //! The second check has these exceptions, in which only the rules for mistaken lists apply:
 //!
 //! 1. The subset had a disjoint quorum even before its list was retired.

@@ -5,12 +5,13 @@
 //! A client that intersects a barred set is refused, unless it intersects the valid set too, or is
 //! the valid set with new ids.
 //!
-//! A node gets a new id whenever it loses its data, so the number of shared ids proves nothing. But
+//! A node gets a new id whenever it loses its data, so a correct client may share few ids. But
 //! a list keeps its length, and never regains a removed node. A client is therefore the valid set
 //! with new ids if it has as many nodes, and each id is in that set or has appeared since its
 //! change began. The restart guard keeps such clients apart, as after any replacement of a server.
-//! A client with the length and the quorum of the barred set could equally be that set with new
-//! ids, and stays refused.
+//!
+//! Such a client could equally be the barred set, or a subset of it, if it is not longer than that
+//! set and names no added node. It is then admitted only if it has most ids of the valid set.
 
 use super::{ChangeProgress, Membership, MembershipUsage, VoterSet};
 use crate::eligibility::node_record::NodeRecord;
@@ -122,8 +123,13 @@ impl Bar<'_> {
         self.barred.is_complete()
             && self.valid.is_complete()
             && set.node_count() == self.valid.node_count()
-            && !set.has_same_size_and_quorum(self.barred)
+            && (!self.may_be_barred_set_with_new_ids(set) || set.has_mostly_same_nodes(self.valid))
             && others.all(|id| self.is_new(id))
+    }
+
+    fn may_be_barred_set_with_new_ids(&self, set: &VoterSet) -> bool {
+        let is_added = |id: &String| self.valid.contains(id) && !self.barred.contains(id);
+        set.node_count() <= self.barred.node_count() && !set.members.iter().any(is_added)
     }
 
     fn is_new(&self, id: &str) -> bool {

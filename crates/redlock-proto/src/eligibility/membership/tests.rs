@@ -722,8 +722,32 @@ fn a_list_with_a_node_id_from_before_the_change_is_refused_as_retired() {
 fn a_retired_list_with_a_raised_quorum_and_new_ids_stays_refused() {
     let node = Node::new().changed("3 of a b c > 2 of a d e");
     assert_eq!(node.bar("3 of a x y"), Some(MembershipRefusal::Retired));
-    assert_eq!(node.bar("2 of a x ~"), None);
+    assert_eq!(node.bar("2 of a x ~"), Some(MembershipRefusal::Retired));
     assert_eq!(node.bar("3 of a d x"), None);
+}
+
+#[test]
+fn a_subset_of_a_retired_list_with_new_ids_stays_refused() {
+    let node = Node::new().changed("4 of a b c f > 2 of a d e");
+    assert_eq!(node.bar("3 of a x y"), Some(MembershipRefusal::Retired));
+}
+
+#[test]
+fn an_added_node_tells_the_valid_list_from_a_retired_one_of_its_length() {
+    let node = Node::new().changed("5 of a b c d e > 3 of a b c d f");
+    assert_eq!(node.bar("3 of a f x ~ ~"), None);
+    assert_eq!(node.bar("3 of a b x ~ ~"), Some(MembershipRefusal::Retired));
+}
+
+/// `e` dies, and stays in the list during a change, so no client ever announces `2 of a b e`.
+#[test]
+fn a_dead_node_that_a_change_has_kept_is_found_in_the_list_before() {
+    let node = Node::of_list(OLD).changed("2 of a b c > 2 of b d e");
+    let node = node.introduced("2 of b d e");
+    let node = node.changed("2 of b d ~ > 2 of a b ~").later(100);
+    let node = node.changed("2 of a b ~ > 2 of a b f").later(100);
+    let refusal = node.told("2 of b e ~").bar("2 of a e ~");
+    assert_eq!(refusal, Some(MembershipRefusal::Retired));
 }
 
 /// Five nodes shrink to three, which grow to five others. The bug: a client of the first list was

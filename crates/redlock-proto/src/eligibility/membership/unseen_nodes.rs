@@ -94,7 +94,14 @@ impl NodeRecord {
             (date < began && missing.len() >= present.unseen).then_some((date, list, missing))
         });
         let mut earlier: Vec<_> = earlier.collect();
-        let shared = |list: &VoterSet| list.shared_node_count(present);
+        // After a change that kept a dead node, the current set may never have been announced with
+        // all its ids. Shared ids then do not show which set names that node.
+        let mut goals = self
+            .memberships
+            .keys()
+            .filter_map(|other| other.next.as_ref());
+        let is_recorded = !goals.any(|goal| !goal.is_complete() && goal.may_equal(present));
+        let shared = |list: &VoterSet| is_recorded.then(|| list.shared_node_count(present));
         let ranks = earlier.iter().map(|(date, list, _)| (shared(list), *date));
         let (most_shared, newest) = ranks.max().unwrap_or_default();
         earlier.retain(|(_, list, _)| shared(list) == most_shared);
