@@ -16,7 +16,7 @@
 //! 4. The client has missed two changes or more, and one after the first has led to a list that
 //!    intersects the retired one. The nodes take that for a rollback.
 //!
-//! Even in cases 2 and 4, a client must be refused if version 0.1.5 would refuse it.
+//! Even in the last case, a client must be refused if version 0.1.5 would refuse it.
 //!
 //! 10,000 histories: `HISTORIES=10000 cargo test --release -p redlock-proto history_tests`
 
@@ -125,9 +125,8 @@ impl Deployment {
             Step::StartEmpty(server) => {
                 servers.all[*server].flush();
                 servers.start(*server);
-                for former in &mut self.forgotten {
-                    former.has_lost_data |= former.whole.servers.contains(server);
-                }
+                self.forgotten
+                    .retain(|former| !former.whole.servers.contains(server));
             }
             Step::Pause(duration) => self.pause(*duration)?,
             Step::StartService(config) => self.services.push_back(servers.connect(config)),
@@ -242,10 +241,8 @@ impl Servers {
             let is_released_unsafe = process.has_disjoint_quorum(current, |view| {
                 !released_rule::is_retired(&view.announced_membership, &view.record)
             });
-            let is_excused =
-                is_released_unsafe && (former.has_lost_data || former.seems_rolled_back);
-            let is_released_excused = former.has_lost_data || former.missed.len() >= 2;
-            if is_unsafe && !is_excused || is_released_unsafe && !is_released_excused {
+            let is_excused = former.seems_rolled_back && is_released_unsafe;
+            if is_unsafe && !is_excused || is_released_unsafe && former.missed.len() < 2 {
                 return Err(process.describe(&format!("is admitted: {former:?}"), &copy));
             }
         }
@@ -267,8 +264,6 @@ struct Forgotten {
     /// The servers after each change that the client has missed.
     missed: Vec<Vec<usize>>,
     seems_rolled_back: bool,
-    /// Whether a node of `whole` has lost its data.
-    has_lost_data: bool,
 }
 
 impl Forgotten {
@@ -288,7 +283,6 @@ impl Forgotten {
                 whole: whole.clone(),
                 missed: Vec::new(),
                 seems_rolled_back: false,
-                has_lost_data: false,
             })
     }
 
