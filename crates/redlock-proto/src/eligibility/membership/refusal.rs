@@ -127,9 +127,13 @@ impl Bar<'_> {
             && others.all(|id| self.is_new(id))
     }
 
+    /// During a rollback, only a client's next set intersects the barred one, which is no sign of a
+    /// forgotten client.
     fn may_be_barred_set_with_new_ids(&self, set: &VoterSet) -> bool {
         let is_added = |id: &String| self.valid.contains(id) && !self.barred.contains(id);
-        set.node_count() <= self.barred.node_count() && !set.members.iter().any(is_added)
+        set.intersects(self.barred)
+            && set.node_count() <= self.barred.node_count()
+            && !set.members.iter().any(is_added)
     }
 
     fn is_new(&self, id: &str) -> bool {

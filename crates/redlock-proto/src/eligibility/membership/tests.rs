@@ -726,6 +726,13 @@ fn a_retired_list_with_a_raised_quorum_and_new_ids_stays_refused() {
     assert_eq!(node.bar("3 of a d x"), None);
 }
 
+/// `d` has restarted empty as `x`, and `a` reboots during the rollback.
+#[test]
+fn a_rollback_with_a_new_id_and_an_unseen_node_is_admitted() {
+    let node = Node::new().changed("2 of a b c > 2 of a c d");
+    assert_eq!(node.bar("2 of c x ~ > 2 of b c ~"), None);
+}
+
 #[test]
 fn a_subset_of_a_retired_list_with_new_ids_stays_refused() {
     let node = Node::new().changed("4 of a b c f > 2 of a d e");
