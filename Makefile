@@ -117,7 +117,7 @@ chaos: setup ## DURATION (60s) of random faults for CLIENTS (16) on local nodes;
 		chaos --scenario random --duration $(DURATION) --clients $(CLIENTS) $(ARGS)
 
 planted: setup ## build a client with planted bugs, and check that `redlock chaos` finds them
-	RUSTFLAGS="--cfg redlock_planted" sh scripts/planted.sh $(CARGO) test --locked -p redlock-cli --test planted
+	RUSTFLAGS="--cfg redlock_planted" sh scripts/planted.sh $(CARGO) test --locked -p redlock-cli --test planted -- --test-threads 1
 
 servers: ## build or install all available server versions into target/servers; SERVERS="NAME ..." selects some
 	@sh scripts/servers.sh $(SERVERS)
