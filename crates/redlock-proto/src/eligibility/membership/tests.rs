@@ -746,6 +746,15 @@ fn an_added_node_tells_the_valid_list_from_a_retired_one_of_its_length() {
     assert_eq!(node.bar("3 of a b x ~ ~"), Some(MembershipRefusal::Retired));
 }
 
+/// The bug: a node that had been out of the list for a while filled in an id from its outdated
+/// record, before the client had read the other records.
+#[test]
+fn an_unseen_node_is_not_filled_in_before_the_client_has_seen_a_quorum() {
+    let change = "2 of a b ~ > 2 of a b d";
+    let node = Node::of_list(OLD).changed(change).later(100).told("");
+    assert_eq!(node.progress(change), Some(ChangeProgress::Done));
+}
+
 /// `e` dies, and stays in the list during a change, so no client ever announces `2 of a b e`.
 #[test]
 fn a_dead_node_that_a_change_has_kept_is_found_in_the_list_before() {

@@ -37,6 +37,10 @@ impl NodeRecord {
         &self,
         observation: &Observation<'_>,
     ) -> Option<(Membership, MembershipUsage, BTreeSet<Membership>)> {
+        // Our record alone may be outdated, so wait until the client has read those of a quorum.
+        if observation.membership.is_empty() {
+            return None;
+        }
         let records = || iter::once(self).chain(observation.peer_records.iter().map(Arc::as_ref));
         let mut unresolved = self.memberships.iter().filter(|(change, used)| {
             used.is_closed()
