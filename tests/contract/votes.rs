@@ -13,7 +13,6 @@ use crate::support::{
     LONG, SLACK, calls, eventually, leases_of, node_down, node_up, now, run, servers, set_user,
     try_lock,
 };
-use crate::waiting::waits;
 
 const KEY: &str = "job";
 /// Short, because quarantines last for as long, and two seconds.
@@ -226,7 +225,8 @@ async fn waiters_send_no_attempts_while_a_majority_is_in_quarantine() {
     }
     let before = calls(&cluster, 2, "set");
     let waiting: Vec<_> = (0..500)
-        .map(|i| waits(redlock.lock(format!("{KEY}-{i}"))))
+        .map(|i| redlock.lock(format!("{KEY}-{i}")))
+        .map(|lock| tokio::spawn(async move { drop(lock.await.unwrap()) }))
         .collect();
     tokio::time::sleep(TTL / 2).await;
     let sent = calls(&cluster, 2, "set") - before;
