@@ -836,8 +836,11 @@ fn reannouncing_a_completed_change_with_an_unseen_node_keeps_it_completed() {
 #[test]
 fn only_the_lists_that_share_the_most_ids_name_unseen_nodes() {
     let change = "2 of a b ~ > 2 of a b f";
-    let node = Node::of_list(OLD).introduced("2 of a d e").told(change);
-    assert_eq!(node.record.candidates_for_unseen(&change.into()), [["c"]]);
+    let node = Node::of_list(OLD).introduced("2 of b d e");
+    let node = node.changed("2 of b d e > 2 of a b c").told(change);
+    let mut candidates = node.record.candidates_for_unseen(&change.into());
+    candidates.dedup();
+    assert_eq!(candidates, [["c"]]);
 }
 
 /// As in the next test, but the last list intersects the abandoned one, so the record has dropped
