@@ -9,7 +9,7 @@ use redlock_quorum::{
 };
 
 use crate::support::{
-    LONG, SLACK, as_user, builder_of, client, client_of, contended, eventually, everywhere,
+    LONG, SLACK, as_user, builder_of, calls, client, client_of, contended, eventually, everywhere,
     failures, give_back, no_keys, no_quorum, node_up, quarantine, run, servers, set_user, try_lock,
     value,
 };
@@ -111,8 +111,15 @@ async fn a_missing_permission_is_named() {
         };
         is_refused(votes);
         assert!(guard.remaining() < ttl);
+        let native_releases = || {
+            let of_node = |node| calls(&cluster, node, "delex") + calls(&cluster, node, "delifeq");
+            (0..3).map(of_node).sum::<u64>()
+        };
+        let before = native_releases();
         match guard.release().await {
             Err(ReleaseError::Unconfirmed { votes, .. }) => is_refused(&votes),
+            // A server's native command needs no script.
+            Ok(_) if native_releases() > before => {}
             released => assert_eq!(rule, "-pttl", "{released:?}"),
         }
     }
