@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use redlock_quorum::testing::{Clients, ClockStep, Link, Linked, LocalCluster};
-use redlock_quorum::{QuarantineCause, Redlock, RedlockBuilder};
+use redlock_quorum::testing::{Clients, ClockStep, Link, Linked, LocalCluster, Reply};
+use redlock_quorum::{Guard, QuarantineCause, Redlock, RedlockBuilder};
 
-use crate::support::{SLACK, eventually, now, plant, quarantine, run, try_lock, value};
+use crate::support::{SLACK, all_up, eventually, now, plant, quarantine, run, try_lock, value};
 
 const KEY: &str = "job";
 /// Longer than what happens while a lock is held.
 const TTL: Duration = Duration::from_secs(40);
 /// Ends every lease, and is less than the largest distance of clocks for fencing tokens.
 const STEP: ClockStep = ClockStep::Forward(Duration::from_secs(50));
+const UNEQUAL_STEPS: [(usize, ClockStep); 2] =
+    [(0, STEP), (1, ClockStep::Forward(Duration::from_secs(80)))];
 const STEPPED: Option<QuarantineCause> = Some(QuarantineCause::Stepped);
 
 fn nodes(nodes: usize) -> LocalCluster {
@@ -56,39 +58,92 @@ async fn gets_the_lock(redlock: &Redlock) -> bool {
     true
 }
 
-/// The best-known objection to Redlock: the clocks of two of three nodes are stepped, one after the other.
+/// The best-known objection to Redlock: the clocks of two of three nodes are stepped, one after the
+/// other.
 #[tokio::test(flavor = "multi_thread")]
-async fn clocks_stepped_in_turn_allow_no_second_holder() {
+async fn a_running_client_is_refused_a_held_lock_after_two_of_three_clocks_jump() {
     let cluster = nodes(3);
-    let second = client(&cluster).await;
+    let running = client(&cluster).await;
     let reckless = without_guard(builder(&cluster)).await;
-    // With the clock guard, a holder that sees two of three clocks jump equally would conclude that
-    // its own clock had stopped.
-    let holder = without_guard(builder(&cluster)).await;
-    let guard = holder.lock(KEY).await.unwrap();
-    eventually(SLACK, "every clock is stepped under the key", || {
-        (0..3).all(|node| value(&cluster, node, KEY).is_some())
-    })
-    .await;
-    for (node, step) in [(0, STEP), (1, ClockStep::Forward(TTL * 2))] {
+    let guard = hold_on_three_nodes(&cluster).await;
+    for (node, step) in UNEQUAL_STEPS {
         cluster.step_clock(node, step).unwrap();
         assert!(
-            !gets_the_lock(&second).await,
+            !gets_the_lock(&running).await,
             "the reading that comes with the grant shows the step"
         );
     }
-    let third = client(&cluster).await;
-    for redlock in [&second, &third] {
-        eventually(SLACK, "both have stepped", || {
-            causes(redlock) == [STEPPED, STEPPED, None]
-        })
-        .await;
-    }
-    assert!(!gets_the_lock(&third).await);
+    until_both_steps_are_detected(&running).await;
     assert!(
         soon_gets_the_lock(&reckless).await && guard.is_valid(),
         "without the guard there are two holders"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_client_detects_two_clock_jumps_if_its_first_quorum_has_a_correct_clock() {
+    for late_node in [0, 1] {
+        let (_linked, _guard, newcomer) = connect_after_unequal_steps(late_node).await;
+        until_both_steps_are_detected(&newcomer).await;
+        assert!(!gets_the_lock(&newcomer).await);
+    }
+}
+
+/// A gap that `docs/safety.md` lists. The first two nodes look as if they had been idle for 50 s,
+/// so the client records a new offset between their clocks. The third clock then seems to have been
+/// set back.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_client_gets_a_held_lock_if_all_clocks_of_its_first_quorum_have_jumped() {
+    let (_linked, guard, newcomer) = connect_after_unequal_steps(2).await;
+    all_up(&newcomer).await;
+    assert!(soon_gets_the_lock(&newcomer).await && guard.is_valid());
+}
+
+/// The holder has no clock guard, so that its lease stays valid whatever the nodes' clocks do.
+async fn hold_on_three_nodes(cluster: &LocalCluster) -> Guard {
+    let holder = without_guard(builder(cluster)).await;
+    let guard = holder.lock(KEY).await.unwrap();
+    eventually(SLACK, "every node has the key", || {
+        (0..3).all(|node| value(cluster, node, KEY).is_some())
+    })
+    .await;
+    guard
+}
+
+/// Steps two of three clocks while the lock is held, and then connects a client. It reaches
+/// `late_node` only after it has observed the other two nodes.
+async fn connect_after_unequal_steps(late_node: usize) -> (Linked<LocalCluster>, Guard, Redlock) {
+    let linked = Linked::new(nodes(3), 1).unwrap();
+    let cluster = linked.nodes();
+    let _recorder = client(cluster).await;
+    eventually(SLACK, "each node has offsets to both peers", || {
+        (0..3).all(|node| recorded_offsets(cluster, node) == 2)
+    })
+    .await;
+    let guard = hold_on_three_nodes(cluster).await;
+    for (node, step) in UNEQUAL_STEPS {
+        cluster.step_clock(node, step).unwrap();
+    }
+    linked.set_link(Clients::All, late_node, Link::Reset);
+    let newcomer = builder(cluster).nodes(linked.urls(0));
+    let newcomer = newcomer.connect().await.unwrap();
+    linked.set_link(Clients::All, late_node, Link::Open);
+    (linked, guard, newcomer)
+}
+
+fn recorded_offsets(cluster: &LocalCluster, node: usize) -> usize {
+    let Ok(Reply::Array(fields)) = cluster.command(node, &["HKEYS", "redlock-quorum:node"]) else {
+        return 0;
+    };
+    let names = fields.iter().filter_map(Reply::text);
+    names.filter(|name| name.starts_with("clock:")).count()
+}
+
+async fn until_both_steps_are_detected(redlock: &Redlock) {
+    eventually(SLACK, "both steps are detected", || {
+        causes(redlock) == [STEPPED, STEPPED, None]
+    })
+    .await;
 }
 
 /// All nodes run on one host, or share a time source that was corrected. The bug: a second client

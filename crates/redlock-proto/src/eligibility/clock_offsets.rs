@@ -6,8 +6,10 @@
 //! ahead of the clocks of `b` and `c`. If it is now 5.1 s ahead of both, then `a` has jumped ahead
 //! by 5 s. If it is still 100 ms ahead of `b`, then `c` was set back, which endangers no lease.
 //!
-//! The rule assumes that no group of `n - q + 1` clocks jumps by the same amount, for `n` nodes and
-//! a quorum of `q`. A group of that size has a member in every quorum.
+//! The rule assumes that fewer than `n - q + 1` clocks have jumped, for `n` nodes and a quorum of
+//! `q`. Equal jumps of that many clocks look as if the other clocks had been set back. Unequal
+//! jumps can be missed too: a client that has read only clocks that jumped cannot tell the common
+//! part of their jumps from elapsed time.
 
 use std::time::Duration;
 
