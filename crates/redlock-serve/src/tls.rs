@@ -31,6 +31,10 @@ impl Tls {
         let chain = chain.map_err(|error| file_error(certificates, error.to_string()))?;
         let secret = PrivateKeyDer::from_pem_file(key)
             .map_err(|error| file_error(key, error.to_string()))?;
+        #[allow(
+            deprecated,
+            reason = "ring lacks post-quantum algorithms, but needs only a C compiler to build"
+        )]
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|config| config.with_no_client_auth().with_single_cert(chain, secret))

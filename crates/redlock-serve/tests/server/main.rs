@@ -741,6 +741,7 @@ fn a_server_with_a_certificate_answers_ping_over_tls() {
 
     let mut roots = RootCertStore::empty();
     roots.add(cert.der().clone()).unwrap();
+    #[allow(deprecated, reason = "the server uses the same provider")]
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
