@@ -459,24 +459,29 @@ impl HoldStyle {
 }
 
 impl Session<'_> {
-    /// Returns whether faults are still injected, or the process has yet to be restarted with
-    /// another node list.
+    /// Returns whether faults are still injected, or the node list is still changing. A process that
+    /// has the final list keeps locking until then, to contend with processes that use two lists.
     pub(super) fn is_in_fault_phase(&self) -> bool {
-        !self.uses_final_node_list() || self.world.network.time().now() < self.world.faults_end
+        self.is_node_list_changing() || self.world.network.time().now() < self.world.faults_end
     }
 
-    /// Returns whether the process is configured with the run's last node list alone.
-    fn uses_final_node_list(&self) -> bool {
-        self.phase == self.world.node_lists.last_phase()
+    fn is_node_list_changing(&self) -> bool {
+        let stable_since = &self.world.membership_stable_since;
+        self.world.node_lists.has_change() && stable_since.read_with(Option::is_none)
     }
 
-    /// Returns how much longer a worker may hold a lock.
+    /// Returns how much longer a worker may hold a lock. There is no limit for a process that the
+    /// operator has yet to restart with the final node list.
     fn remaining_hold_time(&self) -> Duration {
+        if self.phase != self.world.node_lists.last_phase() {
+            return Duration::MAX;
+        }
         let ends = self.world.faults_end + HOLD_AFTER_FAULTS_MAX;
-        if self.uses_final_node_list() {
-            ends.saturating_sub(self.world.network.time().now())
+        let left = ends.saturating_sub(self.world.network.time().now());
+        if self.is_node_list_changing() {
+            left.max(HOLD_AFTER_FAULTS_MAX)
         } else {
-            Duration::MAX
+            left
         }
     }
 
