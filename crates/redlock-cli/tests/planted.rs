@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-/// In how many runs a bug is found at the latest.
+/// The maximum number of runs in which a bug must be found.
 const SEEDS: u32 = 3;
 
 /// The kinds of violations that the run of a seed finds in a client with the planted bug of that name.
@@ -74,12 +74,12 @@ fn without_the_clock_guard_clock_jumps_allow_two_holders() {
 }
 
 #[test]
-fn without_drift_a_fast_clock_allows_two_holders() {
+fn without_the_drift_margin_a_fast_clock_allows_two_holders() {
     assert_found("no-drift", "overlap");
 }
 
 #[test]
-fn without_rollback_keys_are_left() {
+fn without_rollback_of_failed_attempts_chaos_finds_leftover_keys() {
     assert_found("no-rollback", "key_left");
 }
 

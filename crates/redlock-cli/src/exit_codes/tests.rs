@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn the_table_names_only_subcommands_that_exist() {
     let mut tool = crate::build_clap_command();
-    // Fails if the command line does not hold together.
+    // Panics if the clap definition is inconsistent.
     tool.build();
     for name in TABLE
         .iter()

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn each_subcommand_has_one_help_group_and_a_summary_that_fits() {
+fn each_subcommand_has_one_help_group_and_a_summary_within_80_columns() {
     let tool = crate::build_clap_command();
     let shown = tool.get_subcommands().filter(|one| !one.is_hide_set());
     let shown: Vec<_> = shown.map(Command::get_name).collect();

@@ -7,7 +7,7 @@ fn a_full_width_row_is_drawn_without_erase_to_end_of_line() {
 }
 
 #[test]
-fn a_screen_is_never_higher_than_the_terminal() {
+fn middle_lines_are_omitted_if_the_output_is_taller_than_the_terminal() {
     let drawn = |text, rows| render_screen(text, 10, rows).replace("\u{1b}[K", "");
     assert_eq!(drawn("a\nb\nc", 4), "\u{1b}[Ha\nb\nc\n\u{1b}[J");
     let cut = "\u{1b}[Ha\n... 2 lines ...\nd\n\u{1b}[J";

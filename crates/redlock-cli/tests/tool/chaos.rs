@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use crate::processes::{await_end, children};
 use crate::support::{Ended, Running, Scene, assert_fits, assert_like, is_like};
 
-/// Starts it without the settings that other tests need.
+/// Starts `redlock chaos` without the longer timeouts that other tests need.
 pub(crate) fn start(scene: &Scene, options: &str) -> Running {
     let settings = "env -u REDLOCK_NODE_TIMEOUT -u REDLOCK_CONNECT_TIMEOUT";
     scene.shell(&format!("exec {settings} redlock chaos {options}"))
 }
 
-/// Runs it with many clients. They work without a pause, so only one such run at a time.
+/// Runs `redlock chaos` to completion. Its clients keep the CPU busy, so the runs are serialized.
 pub(crate) fn chaos(scene: &Scene, options: &str) -> Ended {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap();
@@ -31,7 +31,7 @@ pub(crate) fn reports(ended: &Ended, code: i32, expected: &Value) -> Value {
     report
 }
 
-/// A scene with a scenario that says this.
+/// A scene whose scenario file `mine.toml` contains `text`.
 pub(crate) fn scenario(text: &str) -> Scene {
     let scene = Scene::new(3);
     scene.write("mine.toml", format!("about = \"x\"\n{text}"));
@@ -55,7 +55,7 @@ fn a_short_random_run_is_clean_and_writes_a_self_contained_report() {
     assert!(sections > 10, "{report:#}");
     let faults = report["faults"].as_array().unwrap();
     assert!(faults.len() >= 5, "{report:#}");
-    // The names are the scenario's words and the operator's.
+    // Each description has the fault's readable name, and its keyword in scenario files.
     for fault in faults {
         let [name, nemesis] = ["name", "nemesis"].map(|field| fault[field].as_str().unwrap());
         assert_fits(fault, &json!({ "what": format!("{name}…({nemesis})") }));
@@ -97,7 +97,7 @@ for = "19s"
 
 #[cfg(target_os = "linux")]
 #[test]
-fn violations_under_a_broken_assumption_are_reported_separately() {
+fn overlaps_under_excessive_clock_drift_are_reported_but_do_not_fail_the_run() {
     let ended = chaos(&scenario(FAST), "--scenario mine.toml");
     let report = reports(&ended, 0, &json!({}));
     let excused = report["excused"].as_array().unwrap();
@@ -109,7 +109,7 @@ fn violations_under_a_broken_assumption_are_reported_separately() {
     for fault in report["faults"].as_array().unwrap() {
         assert_eq!(fault["breaks"], "clocks run alike", "{report:#}");
     }
-    // Fencing has caught something.
+    // Fencing has rejected at least one stale write.
     assert_ne!(report["counts"]["stale_writes"], 0, "{report:#}");
 }
 
@@ -128,11 +128,11 @@ fn a_run_interrupted_before_its_last_fault_is_inconclusive() {
     let verdict = "…INCONCLUSIVE: nothing failed…";
     let untested = "…pause at …s was not injected, because the run ended early…";
     ended.prints(143, verdict).prints(143, untested);
-    // The bug: it was CLEAN, because each fault had been played once.
+    // The bug: the verdict was CLEAN, because each fault had been injected once.
     ended.prints(143, "…the faults after …s were not injected…");
 }
 
-/// The bug: it threw the verdict away, as only a second interrupt may.
+/// The bug: the first interrupt discarded the verdict, which only a second one may do.
 #[test]
 fn an_interrupt_during_service_shutdown_still_prints_the_report() {
     let scene = scenario("duration = \"2s\"\n[[fault]]\nnemesis = \"script-flush\"\n");
@@ -195,14 +195,14 @@ const UNTESTED: [[&str; 3]; 4] = [
 ];
 
 #[test]
-fn a_run_in_which_nothing_was_tested_is_not_clean() {
+fn a_run_with_missing_faults_or_no_contention_is_inconclusive_and_says_why() {
     for [text, options, expected] in UNTESTED {
         let options = format!("--scenario mine.toml {options}");
         let ended = chaos(&scenario(text), &options);
         let report = reports(&ended, 2, &json!({ "verdict": "inconclusive" }));
         let mut untested = report["untested"].as_array().unwrap().iter();
-        let is_told = untested.any(|reason| is_like(reason.as_str().unwrap(), expected));
-        assert!(is_told, "{expected}: {report:#}");
+        let is_reported = untested.any(|reason| is_like(reason.as_str().unwrap(), expected));
+        assert!(is_reported, "{expected}: {report:#}");
     }
 }
 
@@ -217,7 +217,7 @@ fn report_names_the_nodes_of_a_client_partition() {
 
 /// The nodes do not answer. The report says which client wanted which lock, and why it was not acquired.
 #[test]
-fn a_run_in_which_nobody_had_a_lock_is_not_clean() {
+fn a_run_in_which_no_client_acquired_a_lock_is_inconclusive() {
     let scene = Scene::new(3);
     scene.kill(&[0, 1, 2]);
     let nodes = scene.cluster.urls().join(",");
@@ -242,17 +242,17 @@ fn a_run_in_which_nobody_had_a_lock_is_not_clean() {
     }
 }
 
-/// Nodes that somebody else runs, with a password. The bug: the search for keys did not log in, and a Redis Cluster was
-/// cut off ten times without effect.
+/// The nodes are managed externally, and have a password. The bug: the search for keys did not log
+/// in, and a Redis Cluster was cut off ten times without effect.
 #[test]
 fn partition_scenario_accepts_nodes_with_passwords_but_refuses_redis_cluster() {
     let servers = LocalCluster::builder().nodes(3);
     let servers = servers.directive("requirepass", "secret");
     let clusters = servers.clone().cluster_mode(ClusterMode::Alone);
     let member = "…is a member of a Redis Cluster…";
-    for (servers, code, told) in [(servers, 0, "…"), (clusters, 78, member)] {
+    for (servers, code, expected_stderr) in [(servers, 0, "…"), (clusters, 78, member)] {
         let scene = Scene::of(servers);
-        // A node is called by its address.
+        // The scenario names an external node by its address.
         let name = scene.name(0);
         scene.write(
             "mine.toml",
@@ -265,7 +265,7 @@ fn partition_scenario_accepts_nodes_with_passwords_but_refuses_redis_cluster() {
                 "export REDLOCK_PASSWORD=secret; exec redlock {chaos}"
             ))
             .finish()
-            .tells(code, told);
+            .tells(code, expected_stderr);
     }
 }
 
@@ -308,7 +308,7 @@ fn usage_errors_are_reported_before_the_run_starts() {
         ("--image redis", 64, "…needs `--nodes docker`…"),
         ("--seeds 0", 64, "…1..=1000…"),
         ("--max-service-gap 9s", 64, "…need your service…"),
-        // No docker is needed to say no.
+        // This is refused without calling Docker.
         ("--nodes docker:shop-a,shop-b,shop-c", 64, "…"),
     ] {
         start(&scene, options).finish().tells(code, text);
@@ -323,9 +323,9 @@ fn built_in_scenarios_are_listed() {
 
 #[test]
 fn low_availability_or_a_failing_user_program_fails_the_run() {
-    // Nobody can have a lock for a while.
+    // No client can acquire a lock during this outage.
     let outage = "nemesis = \"cut\"\nnodes = \"all\"\nat = \"500ms\"\nfor = \"1500ms\"\n";
-    // And nobody holds one for long, while the other one has yet to connect.
+    // Neither client may hold a lock for long while the other has yet to connect.
     let work = "long_one_in = 0\njobs = 0\n";
     let scene = scenario(&format!(
         "duration = \"4s\"\n[work]\n{work}[[fault]]\n{outage}"
@@ -334,14 +334,14 @@ fn low_availability_or_a_failing_user_program_fails_the_run() {
     let gates = "--min-availability=99.9% --max-gap=300ms --start-timeout=0s";
     let program = "sh -c 'echo $REDLOCK_NODES >nodes; exec sleep 60'";
     let ended = chaos(&scene, &format!("{options} {gates} -- {program}"));
-    // The program was ended by the run, and is not among what went wrong.
+    // The run itself terminated the program, so that exit is not listed as a failure.
     let wrong = json!([
         "…below the --min-availability of 99.9 %",
         "…above the --max-gap of 300ms"
     ]);
     let violated = json!({ "verdict": "violated", "wrong": wrong });
     let report = reports(&ended, 1, &violated);
-    // Links are disturbed, so that the program has proxies of its own.
+    // The scenario has network faults, so the program gets its own proxies.
     let nodes = scene.read("nodes");
     assert_eq!(nodes.matches("redis://127.0.0.1:").count(), 5, "{nodes}");
     let availability = report["wrong"][0].as_str().unwrap();
@@ -361,7 +361,7 @@ fn local_node_count_and_quorum_come_from_the_settings_file() {
     let settings = "[settings]\nmax_ttl = \"3s\"";
     let fault = "[[fault]]\nnemesis = \"script-flush\"";
     let scene = scenario(&format!("duration = \"2s\"\n{settings}\n{fault}\n"));
-    // Nobody listens there, and nobody is asked.
+    // No server listens on these ports, and the run does not connect to them.
     let urls = [1, 2, 3].map(|port| format!("redis://127.0.0.1:{port}"));
     let others = ["redis://127.0.0.1:4"];
     scene.write(

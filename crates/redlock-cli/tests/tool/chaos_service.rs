@@ -91,7 +91,7 @@ fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
 
 /// The bug: the faults were over before a slow service had started.
 #[test]
-fn faults_wait_for_the_first_lock_and_seeds_stop_at_the_first_failure() {
+fn faults_wait_for_the_first_lock_and_a_multi_seed_run_stops_at_the_first_failure() {
     let scene = scenario(
         "duration = '2s'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '2s'\n\
          [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'script-flush'\n",
@@ -121,7 +121,7 @@ fn start_timeout_ends_the_run_of_a_service_that_never_locks() {
 
 /// The bug: the run was inconclusive, because the outage begins after its end.
 #[test]
-fn short_run_of_the_scenario_service_skips_the_outage() {
+fn built_in_service_scenario_skips_its_outage_if_the_run_is_too_short() {
     let scene = scenario(FLUSH);
     let options = "--scenario service --duration 13s --start-timeout 1ms -- sleep 600";
     let ended = start(&scene, options).finish();
@@ -130,7 +130,7 @@ fn short_run_of_the_scenario_service_skips_the_outage() {
 
 /// The bug: the totals included such locks, but the table of locks did not.
 #[test]
-fn locks_during_the_check_are_not_counted() {
+fn locks_acquired_during_the_check_command_are_excluded_from_the_totals() {
     let scene = scenario(FLUSH);
     let service = "until [ -e go ]; do sleep 0.1; done; \
                    redlock run --wait 1m lock:x -- sleep 0.2; touch done";
@@ -151,7 +151,7 @@ exec redlock run --wait 10m lock:x -- true
 
 /// The bug: the run was clean, because only the tool's own clients were judged.
 #[test]
-fn service_whose_lock_stops_changing_hands_is_stalled() {
+fn a_service_whose_lock_stops_changing_hands_fails_the_run_as_stalled() {
     let scene = scenario(
         "duration = '2s'\nrecovery = '6s'\nclients = 1\nnodes = 3\n[settings]\nnode_timeout = '2s'\n\
          [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'command'\nnodes = 1\n\
@@ -174,7 +174,7 @@ fn service_whose_lock_stops_changing_hands_is_stalled() {
 /// The bugs: the run was clean, and the daemon outlived it.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_command_that_forks_and_exits_has_not_been_tested_and_leaves_nothing_behind() {
+fn a_service_that_daemonizes_makes_the_run_inconclusive_and_its_daemon_is_killed() {
     let scene = scenario(FLUSH);
     scene.write("service.sh", DAEMON);
     let ended = start(&scene, "--json --scenario mine.toml -- sh service.sh").finish();
@@ -212,7 +212,7 @@ fn faults_hit_whole_process_trees_which_end_even_if_the_tool_is_killed() {
 }
 
 #[test]
-fn a_service_that_held_no_lock_during_a_fault_has_not_been_tested() {
+fn a_run_is_inconclusive_if_the_service_held_no_lock_during_a_fault() {
     let cut = "[[fault]]\nnemesis = \"cut-client\"\nfor = \"200ms\"\n";
     let scene = scenario(&format!("duration = \"99s\"\nclients = 1\n{cut}"));
     let service = "until [ -e go ]; do sleep 0.1; done; \

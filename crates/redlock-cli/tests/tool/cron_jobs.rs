@@ -48,7 +48,7 @@ fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
 /// A job hangs, or an operator has rerun its crontab line by hand. The bug: all later runs were
 /// skipped silently, so cron sent no mail.
 #[test]
-fn a_skipped_run_is_reported_only_if_the_lock_is_old_relative_to_the_hold_time() {
+fn a_skipped_run_is_reported_only_if_the_lock_is_old_relative_to_hold_at_least() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-3 nightly", "ready");
     let left = scene.run("run --hold-at-least=1h repeated -- true");
@@ -78,7 +78,7 @@ fn a_skipped_run_is_reported_only_if_the_lock_is_old_relative_to_the_hold_time()
 /// The example runs with a hold time that is shorter than its wait, as for a job of every minute.
 /// The bug: it lacked `--conflict-exit-code 0`, so each host waited for its turn and ran the job.
 #[test]
-fn the_cron_example_of_the_help_runs_a_short_job_once() {
+fn the_cron_example_in_the_help_runs_a_short_job_on_only_one_of_three_hosts() {
     let scene = Scene::new(3);
     let help = scene.run("run --help").stdout.replace("\\\n", "");
     let mut examples = help
@@ -97,7 +97,7 @@ fn the_cron_example_of_the_help_runs_a_short_job_once() {
 /// The bug: of two hosts that ran a job of each minute with `--wait 1m --hold-at-least 50s`, the second one ran it at second
 /// 51.
 #[test]
-fn the_wait_for_a_held_lock_is_capped_at_half_of_the_hold_time() {
+fn the_wait_for_a_held_lock_is_capped_at_half_of_hold_at_least() {
     let scene = Scene::new(3);
     scene.hold("minutely", &[0, 1, 2]);
     for (hold, waited) in [("4s", "2s"), ("1h", "3s")] {
@@ -110,7 +110,7 @@ fn the_wait_for_a_held_lock_is_capped_at_half_of_the_hold_time() {
 
 /// The bug: the wait ended at half of `--hold-at-least` although no host could have run the job.
 #[test]
-fn without_a_quorum_a_job_waits_until_just_under_its_hold_time() {
+fn without_a_quorum_a_job_waits_for_just_under_hold_at_least_and_exits_with_69() {
     let scene = Scene::new(3);
     scene.kill(&[0, 1]);
     scene
@@ -119,7 +119,7 @@ fn without_a_quorum_a_job_waits_until_just_under_its_hold_time() {
 }
 
 #[test]
-fn a_failed_job_can_leave_its_lock_to_the_next_host() {
+fn release_on_failure_overrides_hold_at_least_only_for_a_failed_job() {
     let scene = Scene::new(3);
     let job = "run --no-wait --hold-at-least=1h --release-on-failure nightly --";
     scene.run(&format!("{job} sh -c 'exit 4'")).quietly(4);
@@ -133,7 +133,7 @@ fn a_failed_job_can_leave_its_lock_to_the_next_host() {
 /// did nothing.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_killed_command_leaves_the_terminal_as_it_was() {
+fn terminal_modes_are_restored_after_the_command_is_killed() {
     let scene = Scene::new(3);
     let editor = "trap '' TERM; stty raw -echo; touch ready; sleep 99";
     let line = format!("redlock run --kill-after=300ms k -- sh -c \"{editor}\"; echo $?; stty -a");
@@ -172,7 +172,7 @@ fn watch_mode_refreshes_repeatedly_and_uses_no_escape_codes_without_a_terminal()
 
 /// The bug: the screen kept uptime and settings of the nodes as they were at its start.
 #[test]
-fn doctor_in_watch_mode_notices_a_changed_setting() {
+fn doctor_in_watch_mode_shows_a_changed_server_setting() {
     let scene = Scene::new(1);
     let doctor = scene.start("doctor --watch --json --sample=0s");
     doctor.prints("\"durable\":true");
@@ -183,7 +183,7 @@ fn doctor_in_watch_mode_notices_a_changed_setting() {
 
 /// Users of other tools type the subcommand names that they know.
 #[test]
-fn subcommand_names_of_other_tools_are_aliases() {
+fn status_locks_and_unlock_are_aliases_of_doctor_list_and_break() {
     for (theirs, ours) in [("status", "doctor"), ("locks", "list"), ("unlock", "break")] {
         let scene = Scene::new(1);
         let help = |name| scene.run(&format!("{name} --help")).ends(0).stdout.clone();

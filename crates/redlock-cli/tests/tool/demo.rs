@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::processes::{await_end, children};
 use crate::support::{Ended, Scene, assert_fits, shell};
 
-/// Runs it to its end. Its workers work without a pause, so only one such run at a time. The JSON object is on the
-/// last line of stdout.
+/// Runs the demo to completion. Its workers keep the CPU busy, so the runs are serialized. The JSON
+/// object is on the last line of stdout.
 #[track_caller]
 fn demo(options: &str, code: i32, expected: &Value) -> Value {
     static TURN: Mutex<()> = Mutex::new(());
@@ -55,7 +55,7 @@ fn the_demo_is_clean_on_three_nodes() {
 }
 
 #[test]
-fn a_timeout_names_what_was_awaited() {
+fn exceeding_the_time_limit_fails_the_demo_with_a_timeout_verdict() {
     let verdict = "…timed out after 2 s while waiting for…";
     let late = json!({ "verdict": verdict, "lost_updates": 0, "overlaps": 0 });
     demo("--sections 100000 --time-limit 2", 1, &late);
@@ -71,7 +71,7 @@ fn a_signal_stops_the_demo_and_its_child_processes() {
         crate::support::eventually("it is at work", || {
             ["(kill)\n", "(pause)\n"]
                 .iter()
-                .any(|told| demo.stderr().contains(told))
+                .any(|fault| demo.stderr().contains(fault))
         });
         let started = children(demo.id());
         // At least: five servers, of which one may be dead at the moment, one process of workers, and the

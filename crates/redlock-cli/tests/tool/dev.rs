@@ -61,8 +61,8 @@ fn printed_urls_work_for_run_and_the_node_flag_overrides_the_environment() {
     tool.prints("\n");
     // The whole object is on one line.
     let line = tool.stdout().lines().next().unwrap().to_owned();
-    let told: HashMap<String, [String; 5]> = serde_json::from_str(&line).unwrap();
-    let nodes = told["urls"].join(" --node=");
+    let printed: HashMap<String, [String; 5]> = serde_json::from_str(&line).unwrap();
+    let nodes = printed["urls"].join(" --node=");
     scene
         .run(&format!("run --no-wait --node={nodes} k -- true"))
         .quietly(0);

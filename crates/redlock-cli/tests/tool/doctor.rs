@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::support::{Scene, assert_fits, assert_like, eventually, shell};
 
-/// Runs the doctor for programs and for people. Both are told the same. Of the findings, only problems are
-/// compared. Returns what people read.
+/// Runs `redlock doctor` with and without `--json`, and checks that the outputs agree. Of the
+/// findings, only problems are compared. Returns the text output.
 #[track_caller]
 fn examine(scene: &Scene, options: &str, code: i32, expected: &Value) -> String {
     let health = match code {
@@ -36,7 +36,7 @@ fn examine(scene: &Scene, options: &str, code: i32, expected: &Value) -> String 
     text
 }
 
-/// The object of a doctor that has one problem, with this node.
+/// The expected JSON of a report whose only problem concerns `node`.
 fn problem(scene: &Scene, node: usize, what: &str, advice: &str) -> Value {
     json!({ "findings": [{ "nodes": [scene.name(node)], "what": what, "advice": advice }] })
 }
@@ -48,7 +48,7 @@ fn job(scene: &Scene, options: &str) {
 }
 
 #[test]
-fn five_healthy_nodes_pass() {
+fn five_healthy_nodes_are_reported_as_healthy_with_their_measurements() {
     let scene = Scene::new(5);
     let node = json!({
         "state": "votes", "role": "master", "appendfsync": "always", "durable": true, "maxmemory": 0,
@@ -56,7 +56,7 @@ fn five_healthy_nodes_pass() {
     let expected = json!({ "quorum": { "tolerated_failures": 2 }, "nodes": vec![node; 5] });
     let text = examine(&scene, "", 0, &expected);
     assert_like(&text, "…tolerates 2 more node failures…");
-    // Beside other tests a round trip may take as long as a doctor has to mention.
+    // Under the load of other tests, a round trip may be slow enough to get a note.
     let notes = text.matches("note: ").count();
     assert_eq!(notes, text.matches(": a round trip takes").count());
     // For `cut`: a header and a line for each node, all with the same number of fields.
@@ -88,7 +88,7 @@ fn measured_clock_rates_match_the_actual_rates_within_their_uncertainty() {
         assert_eq!(node["state"], "votes", "{result:#}");
         let measured = |field| node["measured"][field].as_f64();
         let Some(ppm) = measured("clock_rate_ppm") else {
-            // Twenty seconds tell no rate where each round trip takes this long.
+            // With round trips this slow, twenty seconds are too short to measure a rate.
             assert!(measured("round_trip_median_ms") > Some(5.0), "{result:#}");
             continue;
         };
@@ -104,7 +104,7 @@ fn measured_clock_rates_match_the_actual_rates_within_their_uncertainty() {
 }
 
 #[test]
-fn each_lost_node_is_reported() {
+fn dead_and_hung_nodes_are_reported_with_the_remaining_fault_tolerance() {
     let scene = Scene::new(5);
     scene.kill(&[2]);
     let down = problem(&scene, 2, "unreachable: …", "Start the server…");
@@ -129,12 +129,12 @@ fn each_lost_node_is_reported() {
         &text,
         "…2 of 5 nodes vote, and the quorum is 3; this host cannot acquire locks…Most nodes are lost…",
     );
-    // What both want is told once.
+    // The advice for the two dead nodes is printed only once.
     assert_eq!(text.matches("Start the server").count(), 1, "{text}");
 }
 
 #[test]
-fn a_node_that_may_evict_locks_is_reported() {
+fn a_node_that_may_evict_locks_is_a_problem_even_if_eviction_is_allowed() {
     let scene = Scene::new(5);
     scene.redis(1, "CONFIG SET maxmemory 100mb");
     scene.redis(1, "CONFIG SET maxmemory-policy allkeys-lru");
@@ -145,9 +145,9 @@ fn a_node_that_may_evict_locks_is_reported() {
 }
 
 #[test]
-fn a_node_that_restarted_empty_is_reported() {
+fn a_node_that_restarted_empty_is_reported_as_quarantined() {
     let scene = Scene::new(5);
-    // Clients that know the node by its earlier id are no clients with another list.
+    // A client that saw the node's earlier id must not be reported as using another node list.
     job(&scene, "");
     scene.restart(&[2], Data::Lost);
     let what = "in quarantine for another …lost its data…";
@@ -186,7 +186,7 @@ fn a_client_with_another_node_list_is_reported() {
     let problems = json!({ "findings": [replaced, differs] });
     let text = examine(&scene, &theirs, 1, &problems);
     assert_eq!(text.matches("not in your list").count(), 1, "{text}");
-    // Nobody is left who uses the other list.
+    // No client uses the other list any more.
     scene
         .run(&format!("nodes forget --yes {theirs}"))
         .prints(0, "…3 of 3 nodes have cleared their records of clients\n");
@@ -211,7 +211,7 @@ fn nodes_forget_needs_confirmation_and_reports_unreachable_nodes() {
 }
 
 #[test]
-fn settings_that_could_be_better_are_noted() {
+fn non_durable_nodes_an_even_node_count_and_a_low_max_ttl_are_only_notes() {
     let servers = LocalCluster::builder().nodes(4);
     let scene = Scene::of(servers.directive("appendfsync", "everysec"));
     let uptime = || {
@@ -263,9 +263,9 @@ fn doctor_advises_raising_its_own_open_file_limit_when_it_is_exhausted() {
     assert_like(&doctor.finish().stdout, advice);
 }
 
-/// The bug: "healthy", and not a word more, for a user who gets no lock.
+/// The bug: the report said only "healthy" for an ACL user that cannot acquire locks.
 #[test]
-fn missing_lock_permissions_are_reported() {
+fn without_lock_permissions_doctor_succeeds_but_says_that_locking_was_not_tested() {
     let scene = Scene::new(3);
     let message = "is not allowed to acquire locks, so locking was not tested";
     for missing in ["-set", "-zadd"] {
@@ -293,7 +293,7 @@ fn a_node_near_its_client_limit_is_a_problem() {
 
 /// Each node refuses locks for a different reason.
 #[test]
-fn each_refusal_is_reported_with_its_remedy() {
+fn each_unusable_node_is_reported_with_its_cause_and_remedy() {
     let scene = Scene::new(8);
     let first = scene.cluster.port(0);
     let states = [
@@ -349,8 +349,8 @@ fn each_refusal_is_reported_with_its_remedy() {
     }
 }
 
-/// A connection to a server that accepts one. The server counts the connection before it until it notices its
-/// end.
+/// Connects to a server with `maxclients 1`. Retries until the server has noticed that the previous
+/// connection is closed.
 fn only_client(port: u16) -> TcpStream {
     let mut connected = None;
     eventually("the server accepts it", || {
@@ -387,7 +387,7 @@ fn prometheus_gauges_match_the_docs_and_every_alert_is_documented() {
     ] {
         assert_like(printed, &format!("…\nredlock_doctor_{line}…"));
     }
-    // What is not known has no series.
+    // A value that could not be measured has no series.
     assert!(!printed.contains(&format!("write_seconds{down}")));
 
     let page = include_str!("../../../../docs/monitoring.md");
@@ -405,10 +405,10 @@ fn prometheus_gauges_match_the_docs_and_every_alert_is_documented() {
     }
 }
 
-/// Behind twemproxy and others that know only some commands, people were told of a "broken pipe" and sent to
-/// the firewall.
+/// The bug: behind a proxy that supports only some commands, such as twemproxy, the tool reported a
+/// "broken pipe" and blamed the firewall.
 #[test]
-fn a_closing_proxy_is_distinguished_from_a_firewall() {
+fn a_connection_closed_at_the_first_command_is_blamed_on_a_proxy_not_a_firewall() {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = format!("--node=redis://{}", proxy.local_addr().unwrap());
     std::thread::spawn(move || {

@@ -30,8 +30,8 @@ fn when_the_leader_is_killed_another_leads_with_a_higher_term() {
     let first_term = term(&scene, "first-1");
     let leads = json!({ "state": "leads", "value": "first", "term": first_term });
     scene.json("leader job", 0, &leads);
-    let told = format!("first leads \"job\" in term {first_term}, elected …");
-    scene.run("leader job").prints(0, &told);
+    let announcement = format!("first leads \"job\" in term {first_term}, elected …");
+    scene.run("leader job").prints(0, &announcement);
 
     let second = candidate(&scene, "second");
     let watch = scene.start("leader --watch --json job");
@@ -68,7 +68,7 @@ fn lost_leadership_stops_the_command_and_restarts_the_campaign() {
 
 /// The bug: the command was started again on a host that was being stopped.
 #[test]
-fn a_candidate_that_has_to_stop_does_not_lead_again_after_a_loss() {
+fn sigterm_or_sigint_after_lost_leadership_exits_without_rerunning_the_command() {
     let drains = "trap 'touch drains; trap \"\" TERM; sleep 1; exit' TERM
         echo >>ran
         while :; do sleep 0.1; done";
@@ -85,7 +85,7 @@ fn a_candidate_that_has_to_stop_does_not_lead_again_after_a_loss() {
 
 /// The bug: the command had told systemd that the service stops, and systemd killed the next one.
 #[test]
-fn a_candidate_in_a_systemd_notify_unit_exits_after_a_loss() {
+fn a_leader_in_a_systemd_notify_unit_exits_after_losing_leadership() {
     let scene = Scene::new(3);
     let command = "echo >>ran; exec sleep 60";
     let leads = scene.shell(&format!(
@@ -98,7 +98,7 @@ fn a_candidate_in_a_systemd_notify_unit_exits_after_a_loss() {
 }
 
 #[test]
-fn sigterm_stops_candidate_and_leader_but_a_candidate_ignores_user_signals() {
+fn sigterm_stops_candidate_and_leader_but_a_candidate_ignores_sigusr1_and_sigusr2() {
     let scene = Scene::new(3);
     let leads = candidate(&scene, "one");
     term(&scene, "one-1");

@@ -6,7 +6,7 @@ use crate::support::{Ended, Scene, shell};
 /// The order of events: `redlock run --slots` set `REDLOCK_SLOT`; the command, which reads its
 /// settings from the environment, mistook the variable for a setting and refused to start.
 #[test]
-fn a_nested_run_succeeds_under_each_kind_of_lock() {
+fn a_nested_run_of_another_key_succeeds_under_each_kind_of_lock() {
     let scene = Scene::new(1);
     for outer in ["run --slots 2 a", "run --shared a", "run b a", "-q elect a"] {
         scene
@@ -15,7 +15,8 @@ fn a_nested_run_succeeds_under_each_kind_of_lock() {
     }
 }
 
-/// Earlier clients take `REDLOCK_SLOT` for a setting, and no client a name that begins with `REDLOCKRUN_`.
+/// Earlier clients mistake `REDLOCK_SLOT` for a setting. No client reads a variable that begins
+/// with `REDLOCKRUN_` as a setting.
 #[test]
 fn the_command_gets_redlockrun_variables_and_equal_redlock_aliases() {
     let scene = Scene::new(1);
@@ -34,16 +35,16 @@ fn the_command_gets_redlockrun_variables_and_equal_redlock_aliases() {
 }
 
 #[test]
-fn an_unknown_variable_is_reported_once() {
+fn an_unknown_redlock_variable_causes_one_warning_unless_quiet() {
     let warning = "redlock: the environment variable REDLOCK_SHED is no setting, and is ignored\n";
-    for (arguments, told) in [
+    for (arguments, expected_stderr) in [
         ("config check", warning),
         ("config check --json", warning),
         ("-q config check", ""),
     ] {
         let variables = "REDLOCK_SHED=red REDLOCK_NODES=redis://127.0.0.1:1";
         let line = format!("exec env {variables} redlock {arguments}");
-        Ended::of(&mut shell(&line)).tells(0, told);
+        Ended::of(&mut shell(&line)).tells(0, expected_stderr);
     }
 }
 

@@ -22,7 +22,7 @@ fn a_lock_is_kept_after_a_command_that_failed_at_once() {
 }
 
 #[test]
-fn a_lock_is_not_kept_for_a_command_that_took_longer_or_never_ran() {
+fn the_lock_is_released_if_the_command_outlasts_hold_at_least_or_cannot_start() {
     let scene = Scene::new(3);
     for (arguments, code) in [
         ("--hold-at-least=10ms k -- sh -c 'sleep 0.1; exit 3'", 3),
@@ -34,7 +34,7 @@ fn a_lock_is_not_kept_for_a_command_that_took_longer_or_never_ran() {
 }
 
 #[test]
-fn a_lock_that_was_taken_away_is_lost_and_not_kept() {
+fn a_run_whose_lock_was_broken_exits_with_74_and_leaves_no_keys() {
     let scene = Scene::new(3);
     scene
         .run("run --hold-at-least=1h k -- redlock -q break --yes k")
@@ -42,8 +42,8 @@ fn a_lock_that_was_taken_away_is_lost_and_not_kept() {
     scene.assert_no_keys();
 }
 
-/// The bugs: too long a time was refused when the command had run, and the next host ran it again; a guardian
-/// with too long a `--kill-after` panicked at the first signal.
+/// The bugs: an excessive `--hold-at-least` was refused only after the command had run, and the
+/// next host ran it again; a guardian with too long a `--kill-after` panicked at the first signal.
 #[test]
 fn hold_at_least_and_kill_after_above_366_days_are_refused() {
     let scene = Scene::new(3);

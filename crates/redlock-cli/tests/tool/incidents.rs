@@ -16,8 +16,8 @@ use crate::certificates::{Authority, Validity};
 use crate::serve::{ask, serve};
 use crate::support::{Scene, assert_like, eventually, is_like};
 
-/// How often `redlock doctor` is asked before it has to know, and the time in between. Sentinels take ten
-/// seconds to agree on another master.
+/// The maximum number of polls of `redlock doctor`, and the interval between them. Sentinels take
+/// ten seconds to agree on another master.
 const ASKED: usize = 60;
 const ASKED_EVERY: Duration = Duration::from_millis(500);
 
@@ -70,7 +70,7 @@ fn play(scene: &Scene, incident: &str, options: &str, fault: impl FnOnce(), repa
 }
 
 #[test]
-fn full_demoted_wiped_and_dead_nodes_are_diagnosed() {
+fn out_of_memory_demoted_wiped_and_dead_nodes_are_diagnosed() {
     let scene = Scene::new(3);
     let follow = |master: &str| drop(scene.redis(2, &format!("REPLICAOF {master}")));
     let master = scene.name(0).replace(':', " ");
@@ -118,7 +118,8 @@ fn data(scene: &Scene, node: usize) -> PathBuf {
     directory.join(format!("node-{node}/data"))
 }
 
-/// The bugs: "start it" alone, of a server that ends again; and "a firewall", of a disk.
+/// The bugs: the only advice for a server that would exit again was "start it", and a disk fault
+/// was blamed on "a firewall".
 #[cfg(target_os = "linux")]
 #[test]
 fn a_full_or_slow_disk_and_a_downgraded_server_are_diagnosed() {
@@ -217,7 +218,7 @@ fn node_clock_jumps_and_a_wrong_host_clock_are_diagnosed() {
         play(&scene, incident, "", fault, || {});
     }
 
-    // The tool gets a wall clock as the servers have one.
+    // The tool preloads the same adjustable wall clock as the servers.
     let files = fs::read_dir(scene.cluster.directory()).unwrap();
     let mut files = files.map(|file| file.unwrap().path());
     let library = files.find(|file| file.extension().is_some_and(|end| end == "so"));
@@ -229,7 +230,7 @@ fn node_clock_jumps_and_a_wrong_host_clock_are_diagnosed() {
     examine(&scene, "this host's clock is wrong", &tool, "");
 }
 
-/// The doctor is led to addresses where packets are dropped.
+/// Two of the three node addresses drop all packets.
 #[test]
 fn a_partition_from_most_nodes_is_diagnosed() {
     let scene = Scene::new(1);

@@ -20,7 +20,7 @@ fn exit_code_survives_an_ignored_sigchld() {
 
 /// The bug: the command received the signals, and redlock did not.
 #[test]
-fn signals_blocked_at_startup_are_handled() {
+fn sigterm_reaches_the_command_even_if_it_was_blocked_at_startup() {
     let scene = Scene::new(3);
     let command = "trap \"exit 42\" TERM; touch ready; while :; do sleep 0.02; done";
     let tool = scene.shell(&format!(
@@ -47,7 +47,7 @@ fn a_signal_that_was_ignored_at_the_start_stays_ignored() {
 
 /// The bug: children of the shell that became `redlock run` were mistaken for the command's.
 #[test]
-fn inherited_child_processes_are_left_alone() {
+fn inherited_child_processes_keep_running_after_the_tool_exits() {
     let scene = Scene::new(3);
     let child = "(until [ -e go ]; do sleep 0.02; done; touch after) &";
     let tool = scene.shell(&format!("{child} exec redlock run k -- sh -c 'exit 7'"));
@@ -96,9 +96,9 @@ fn ctrl_c_reaches_the_command_once() {
     let mut shell = with_job_control(&scene);
     shell.say("redlock run k -- sh ./counts; echo $? >code\n");
     scene.appears("ready");
-    for told in ["INT\n", "INT\nINT\n"] {
+    for received in ["INT\n", "INT\nINT\n"] {
         shell.say("\u{3}");
-        eventually("it is told", || scene.read("told") == told);
+        eventually("it is told", || scene.read("told") == received);
     }
     scene.create("go");
     eventually("it has ended", || scene.read("code") == "7\n");
@@ -139,7 +139,7 @@ fn ctrl_z_stops_and_fg_continues_the_command() {
 /// The command has a group of its own. The guardian of a stopped redlock ends the group's leader with the
 /// lease.
 #[test]
-fn a_command_that_stays_stopped_is_ended_with_the_lease() {
+fn a_command_suspended_by_ctrl_z_is_killed_when_its_lease_expires() {
     let scene = Scene::new(3);
     scene.write("counts", COUNTS);
     let mut shell = with_job_control(&scene);

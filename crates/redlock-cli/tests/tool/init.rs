@@ -10,7 +10,7 @@ fn undeclared(durability: Durability) -> Scene {
     Scene::of(servers.durability(durability))
 }
 
-/// Checks what it says of each of three nodes, and its last line.
+/// Runs `redlock init`, and checks its line for each of three nodes, and its last line.
 #[track_caller]
 fn declares(scene: &Scene, code: i32, nodes: [&str; 3], conclusion: &str) {
     let lines = [0, 1, 2].map(|node| format!("{}: {}\n", scene.name(node), nodes[node]));
@@ -21,7 +21,7 @@ fn declares(scene: &Scene, code: i32, nodes: [&str; 3], conclusion: &str) {
 const NEW: &str = "declared new; its vote counts";
 
 #[test]
-fn new_nodes_vote_once_they_are_declared() {
+fn new_nodes_leave_quarantine_when_init_declares_them_new() {
     let scene = undeclared(Durability::Always);
     scene
         .run("run --no-wait k -- true")
@@ -62,7 +62,7 @@ fn init_reports_why_restarted_used_or_unreachable_nodes_are_not_declared() {
 }
 
 #[test]
-fn a_node_with_too_many_keys_is_not_new() {
+fn init_refuses_a_node_with_too_many_keys() {
     let scene = Scene::of(LocalCluster::builder().nodes(1).undeclared());
     scene.redis(
         0,
@@ -74,7 +74,7 @@ fn a_node_with_too_many_keys_is_not_new() {
 }
 
 #[test]
-fn declaration_of_a_volatile_node_lasts_until_its_restart() {
+fn a_volatile_node_that_was_declared_new_is_quarantined_after_a_restart() {
     let scene = undeclared(Durability::Volatile);
     declares(&scene, 0, [NEW; 3], "…");
     scene.restart(&[0], Data::Lost);
@@ -83,7 +83,7 @@ fn declaration_of_a_volatile_node_lasts_until_its_restart() {
 }
 
 #[test]
-fn declaring_a_node_does_not_lift_an_unrelated_quarantine() {
+fn init_does_not_lift_a_quarantine_caused_by_eviction() {
     let scene = undeclared(Durability::Always);
     scene.redis(0, "SET k v");
     scene.redis(0, "CONFIG SET maxmemory-policy allkeys-lru");
@@ -96,10 +96,10 @@ fn declaring_a_node_does_not_lift_an_unrelated_quarantine() {
     declares(&scene, 0, [later, NEW, NEW], "…");
 }
 
-/// The order of events: `init` shows the nodes and asks; one of them restarts, and may have forgotten a lock
-/// of the meantime; the answer is yes.
+/// The order of events: `init` shows the nodes and asks; one of them restarts, and may have lost a
+/// lock that was acquired meanwhile; the user confirms.
 #[test]
-fn nodes_that_restart_before_confirmation_are_shown_again() {
+fn init_and_nodes_forget_prompt_again_if_a_node_restarts_before_confirmation() {
     for (command, question) in [
         ("init", "Are these nodes new?"),
         ("nodes forget", "Clear the records of clients?"),

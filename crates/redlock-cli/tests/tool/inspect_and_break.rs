@@ -13,7 +13,7 @@ fn holder(scene: &Scene) -> Running {
 }
 
 #[test]
-fn a_held_lock_is_shown_with_its_owner_its_time_and_its_fence() {
+fn inspect_shows_the_owner_remaining_ttl_and_fencing_token_of_a_held_lock() {
     let scene = Scene::new(5);
     let holder = holder(&scene);
     let node = json!({ "under": "lock", "owner": "me" });
@@ -32,10 +32,10 @@ fn a_held_lock_is_shown_with_its_owner_its_time_and_its_fence() {
 }
 
 #[test]
-fn exit_code_shows_whether_the_lock_is_held() {
+fn inspect_exits_with_0_if_held_1_if_free_and_69_if_unknown() {
     let scene = Scene::new(5);
     scene.json("inspect k", 1, &json!({ "state": "not_held" }));
-    // Too few keys for a quorum, and certainly so.
+    // All nodes reply, and too few of them have the key for a quorum.
     scene.hold("k", &[0, 1]);
     scene.run("inspect k").prints(
         1,
@@ -81,7 +81,7 @@ fn break_removes_the_lock_and_its_holder_sees_the_loss() {
 /// The bugs: `break` freed neither readers nor permits, and exited with 0; with a wrong number of
 /// slots no holder was found, and the JSON described the lock of this name instead.
 #[test]
-fn readers_and_permits_are_broken_too() {
+fn break_removes_readers_and_individual_semaphore_slots() {
     let scene = Scene::new(3);
     let reader = scene.holder("run --shared k", "reads");
     let broken = json!({ "result": "broken", "before": { "state": "held_by_readers" } });
@@ -115,7 +115,7 @@ fn readers_and_permits_are_broken_too() {
 
 /// redlock-rs and rslock use random bytes as the value of a lock.
 #[test]
-fn a_holder_with_a_binary_value_is_shown_and_broken() {
+fn a_binary_lock_value_is_escaped_by_inspect_and_removed_by_break() {
     let scene = Scene::new(3);
     scene.all(r#"EVAL 'return redis.call("SET", KEYS[1], "\255\27[2J", "PX", 60000)' 1 k"#);
     let owner = r"\xff\u{1b}[2J";
@@ -142,17 +142,17 @@ fn break_and_inspect_exit_with_69_if_most_nodes_are_down() {
     // The nodes that did not answer are named even if there was nothing to remove.
     let silent = format!("…not known: {}: unreachable…", scene.name(3));
     scene.run("break --yes another").prints(69, &silent);
-    // The bug: no slot was held.
+    // The bug: `inspect` reported that no slot was held.
     scene
         .run("inspect --slots=2 exports")
         .prints(69, "…the holder of … is unknown…");
 }
 
-/// The order of events: the node list is about to change, and two of three present nodes hang. The bug:
-/// `break` removed the key from the third one, and said with exit code 0 that nobody held the lock. `list` does not
-/// know either.
+/// The order of events: the node list is about to change, and two of three present nodes hang. The
+/// bug: `break` removed the key from the third one, and said with exit code 0 that nobody held the
+/// lock. `list` must report an unknown result too.
 #[test]
-fn keys_on_silent_nodes_of_either_list_may_still_hold_the_lock() {
+fn break_and_list_exit_with_69_if_only_the_next_node_list_has_a_quorum() {
     let scene = Scene::new(6);
     let next = [3, 4, 5].map(|node| scene.cluster.url(node)).join(",");
     let both = format!("{} --set=next_nodes={next}", scene.nodes(&[0, 1, 2]));
@@ -282,7 +282,7 @@ fn break_spares_a_reader_that_arrived_after_the_prompt() {
 
 /// Two attempts in progress have one key each, on different nodes.
 #[test]
-fn each_owner_whose_key_is_removed_is_shown() {
+fn break_names_each_owner_if_nodes_have_keys_of_different_owners() {
     let scene = Scene::new(3);
     scene.redis(0, "SET k one PX 600000");
     scene.redis(1, "SET k two PX 600000");
@@ -296,7 +296,7 @@ fn each_owner_whose_key_is_removed_is_shown() {
 /// An application's hash has the name of the lock. The bug: `run` said that another owner held it,
 /// `inspect` that nobody did, `break` that there was nothing to break, and `elect` waited silently.
 #[test]
-fn application_data_is_identified_as_such() {
+fn a_hash_under_the_lock_name_is_reported_as_a_key_of_another_type() {
     let scene = Scene::new(3);
     scene.all("HSET k name x");
     let says = "a key of another type under this name";

@@ -83,14 +83,14 @@ fn the_ended_column_appears_only_for_finished_jobs() {
 
 /// The bug: the exit code was 1, "no lock is held", where `inspect` said that it did not know.
 #[test]
-fn unknown_state_is_not_reported_as_no_locks() {
+fn list_says_it_may_be_incomplete_if_permissions_are_missing_or_nodes_were_wiped() {
     let scene = Scene::new(3);
     let holder = hold(&scene, "a", "secret");
     let app = scene.nodes_as("app", "~app:* ~redlock-quorum:* &* +@all");
     let message = "…this list may be incomplete: …permission missing…this list may be incomplete: the \
          holders of secret are unknown: …";
     scene.run(&format!("list {app}")).prints(69, message);
-    // This user's locks are known.
+    // The user may read all keys with this prefix, so the list is complete.
     scene.run(&format!("list {app} app:")).ends(1);
     drop(holder);
     scene.restart(&[0, 1, 2], Data::Lost);

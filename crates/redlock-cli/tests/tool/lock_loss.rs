@@ -7,7 +7,7 @@ use redlock_testing::LocalCluster;
 use crate::support::Scene;
 
 #[test]
-fn the_command_is_ended_when_three_of_five_nodes_die_or_hang() {
+fn the_command_is_terminated_when_three_of_five_nodes_die_or_hang() {
     for fault in [LocalCluster::kill, LocalCluster::pause] {
         let scene = Scene::new(5);
         let tool = scene.holder("run --ttl 4s k", "ready");
@@ -35,7 +35,7 @@ fn a_command_that_ignores_sigterm_is_killed_after_five_seconds() {
 }
 
 #[test]
-fn a_key_that_is_gone_when_the_command_ends_is_a_loss_too() {
+fn a_key_deleted_just_before_the_command_exits_is_reported_as_a_lost_lock() {
     let scene = Scene::new(3);
     let tool = scene.holder("run k", "ready");
     scene.delete("k", &[0, 1, 2]);
@@ -45,7 +45,7 @@ fn a_key_that_is_gone_when_the_command_ends_is_a_loss_too() {
 
 /// The bug: this loss was indistinguishable from the loss of a quorum.
 #[test]
-fn a_command_that_exceeds_its_time_limit_is_reported() {
+fn a_run_that_exceeds_max_hold_exits_with_74_and_names_the_limit() {
     let text = "redlock: the lock on \"k\" reached its max_hold of 300ms…";
     Scene::new(3)
         .run("run --set=max_hold=300ms k -- sleep 60")

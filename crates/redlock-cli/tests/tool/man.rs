@@ -23,7 +23,7 @@ fn subcommands() -> Vec<String> {
         .collect()
 }
 
-/// Subcommands that the tool calls itself by.
+/// Internal subcommands with which the tool re-executes itself.
 const HIDDEN: [&str; 4] = ["chaos-client", "chaos-launcher", "run-exec", "run-guardian"];
 
 #[test]
@@ -100,7 +100,7 @@ fn help_of_every_subcommand_lists_its_exit_codes() {
         let command = words.join(" ");
         let codes = exit_codes(&output(&format!("{command} --help")));
         let has = |code: &str| codes.iter().any(|known| known == code);
-        // The code of the command that is run is any other.
+        // The row "other" covers the exit code of the user's command.
         assert!(has(&code.to_string()) || has("other"), "{line}: {codes:?}");
         let page = output(&format!("man {command}"));
         for code in codes {

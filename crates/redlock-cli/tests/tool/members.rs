@@ -33,7 +33,7 @@ fn stage(scene: &Scene, lists: &str, code: i32, stage: &str) -> Value {
 }
 
 #[test]
-fn a_membership_change_runs_to_completion() {
+fn members_reports_each_stage_of_a_node_list_change() {
     let scene = Scene::new(5);
     let former = lists(&scene, [0, 1, 2], &[]);
     let both = lists(&scene, [0, 1, 2], &[2, 3, 4]);
@@ -96,7 +96,7 @@ fn clients_of_a_retired_list_are_told_how_to_return_to_it() {
 /// The bug: "steady: nothing to do" while two lists were in use, and no mention of the clients of
 /// the other one.
 #[test]
-fn clients_of_another_list_are_named() {
+fn members_names_the_client_processes_that_use_another_node_list() {
     let scene = Scene::new(4);
     // The nodes remember for this long which list was in use first.
     let lasting = |nodes| lists(&scene, nodes, &[]) + " --set=max_ttl=60s";
@@ -116,7 +116,7 @@ fn clients_of_another_list_are_named() {
     let both = lists(&scene, [0, 1, 2], &[1, 2, 3]);
     let hindered = json!({ "stage": "hindered", "next": format!("…{name}…") });
     scene.json(&format!("members {both}"), 1, &hindered);
-    // The smallest rule for clients does not permit it.
+    // The minimal ACL rule for clients does not permit `CLIENT LIST`.
     scene.all("ACL SETUSER default -client");
     let hidden = json!({ "others": null, "next": "…+client|list…" });
     scene.json(&format!("members {ours}"), 1, &hidden);
@@ -139,8 +139,8 @@ fn stage_is_steady_only_while_a_quorum_votes() {
     stage(&scene, &list, 69, "no quorum");
 }
 
-/// The bug: `doctor` sent a host with a forgotten list here, the nodes forgot the others, and the host ran the nightly job
-/// again.
+/// The bug: `doctor` advised `nodes forget` on a host with an outdated node list, the nodes forgot
+/// the other clients, and the host ran the nightly job again.
 #[test]
 fn nodes_forget_is_refused_while_a_client_with_more_nodes_is_active() {
     let scene = Scene::new(5);
@@ -158,10 +158,10 @@ fn nodes_forget_is_refused_while_a_client_with_more_nodes_is_active() {
     scene.run(&forget).ends(0);
 }
 
-/// The bug: a host that was forgotten in a change was told to start the node that the others had given up, and that there
-/// was nothing to do.
+/// The bug: on a host that had missed a node list change, the tool advised starting the removed
+/// node, and reported that there was nothing to do.
 #[test]
-fn a_host_with_the_former_list_is_told_that_a_node_may_have_moved() {
+fn with_an_outdated_node_list_a_dead_node_is_reported_as_possibly_replaced() {
     let scene = Scene::new(4);
     let former = lists(&scene, [0, 1, 2], &[]);
     let both = lists(&scene, [0, 1, 2], &[0, 1, 3]);

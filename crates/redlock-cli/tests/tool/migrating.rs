@@ -42,7 +42,7 @@ fn old_and_new_clients_block_each_other_on_one_server() {
 }
 
 #[test]
-fn an_evicting_cache_needs_the_setting_or_another_policy() {
+fn an_evicting_server_is_refused_until_eviction_is_allowed_or_turned_off() {
     let scene = Scene::new(1);
     scene.all("CONFIG SET maxmemory 1gb");
     scene.all("CONFIG SET maxmemory-policy volatile-lru");
@@ -75,7 +75,7 @@ fn on_a_cluster_a_migrating_client_needs_both_the_old_and_the_new_lock() {
 }
 
 #[test]
-fn the_variables_for_tests_avoid_the_default_quarantine_of_a_new_or_flushed_server() {
+fn documented_test_settings_avoid_the_default_quarantine_of_a_new_or_flushed_server() {
     let page = include_str!("../../../../docs/testing.md");
     for variables in [
         "REDLOCK_DANGEROUS_NO_LOCKS_ON_NEW_NODES=true",

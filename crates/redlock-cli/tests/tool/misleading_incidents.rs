@@ -41,7 +41,7 @@ fn a_wiped_node_causes_no_split_brain_warning() {
 
 /// The bug: "see what keeps its disk busy", and `redlock tune` refused to measure what it proposes settings for.
 #[test]
-fn nodes_that_are_far_away_need_longer_time_limits() {
+fn doctor_and_tune_advise_longer_timeouts_for_high_latency_nodes() {
     let scene = Scene::new(3);
     let linked = Linked::new(LocalCluster::start(3).unwrap(), 1).unwrap();
     let far = Link::Slow {
@@ -64,7 +64,7 @@ fn nodes_that_are_far_away_need_longer_time_limits() {
 /// The bug: exit code 0 and no mention of the third node, whose key blocked all clients when
 /// another node was down.
 #[test]
-fn a_lock_that_is_broken_while_a_node_is_down_has_to_be_broken_again() {
+fn break_names_a_node_that_is_down_and_a_rerun_removes_its_key() {
     let scene = Scene::new(3);
     let job = "run --no-wait --hold-at-least=1h job -- true";
     scene.run(job).ends(0);

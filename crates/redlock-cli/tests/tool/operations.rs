@@ -28,7 +28,7 @@ fn parts<'a>(begin: &'a str, end: &'a str) -> impl Iterator<Item = &'static str>
 }
 
 #[test]
-fn documented_procedures_can_be_replayed() {
+fn documented_console_commands_succeed_in_order_on_new_nodes() {
     let lines = parts("```console\n", "```").flat_map(str::lines);
     let commands = lines.filter_map(|line| line.strip_prefix("$ ").or(line.strip_prefix("> ")));
     let commands = commands.collect::<Vec<_>>().join("\n");
@@ -52,7 +52,7 @@ fn documented_procedures_can_be_replayed() {
 }
 
 #[test]
-fn a_password_is_rotated_as_the_page_says() {
+fn documented_password_rotation_accepts_both_passwords_and_then_only_the_new_one() {
     let scene = Scene::new(3);
     let rule = parts("\nuser locks ", "\n").next().unwrap();
     let rule = rule.replace("PASSWORD", "OLD");

@@ -44,7 +44,7 @@ by = "2s"
 /// The first violation depends on the machine, so a run that lacks an expected one is repeated.
 #[cfg(target_os = "linux")]
 #[test]
-fn both_checkers_detect_each_failure_of_plain_redlock() {
+fn under_clock_jumps_both_checkers_find_violations_only_in_plain_redlock() {
     // Two kinds of violations; and a mutex, a lock with readers, and registers that check tokens.
     let mut unseen = vec![
         "overlap",
@@ -63,8 +63,8 @@ fn both_checkers_detect_each_failure_of_plain_redlock() {
     panic!("never broken: {unseen:?}");
 }
 
-/// The kinds of violations of a plain Redlock in one run, and what the second judge calls broken. Nothing of
-/// ours is.
+/// The kinds of violations of a plain Redlock in one run, and what the second judge calls broken.
+/// Asserts that neither checker finds a violation in this library.
 fn broken_in_a_run() -> Vec<String> {
     let scene = Scene::new(1);
     scene.write("steps.toml", STEPS);
@@ -88,8 +88,8 @@ fn broken_in_a_run() -> Vec<String> {
     kinds.chain(broken.map(|judged| judged.key)).collect()
 }
 
-/// Calls of one lock, each with its process, its function, its token, and from when until when; and whether
-/// they have an order.
+/// Histories of one lock, and whether each is linearizable. A call consists of its process,
+/// function, fencing token, start time and end time.
 const CASES: [(&[&str], bool); 10] = [
     // Sequential holds. The second call began while the first client held the lock.
     (
@@ -101,7 +101,7 @@ const CASES: [(&[&str], bool); 10] = [
         ],
         true,
     ),
-    // The second client was there before the first one had gone.
+    // The second client acquired the lock before the first one released it.
     (
         &[
             "0 acquire 5 1 2",
@@ -161,7 +161,7 @@ const CASES: [(&[&str], bool); 10] = [
 ];
 
 #[test]
-fn second_checker_separates_valid_from_invalid_histories() {
+fn linearizability_checker_accepts_valid_and_rejects_invalid_histories() {
     for (calls, is_lock) in CASES {
         let mut lines = Vec::new();
         for call in calls {
@@ -179,7 +179,7 @@ fn second_checker_separates_valid_from_invalid_histories() {
                 ));
             }
         }
-        // By the time, which has one digit.
+        // Sort by the timestamp, which has one digit.
         lines.sort_by_key(|line| line[..8].to_owned());
         let judged = judge(&lines.join("\n")).unwrap();
         let has_order = judged[0].finding == Finding::Linearizable;

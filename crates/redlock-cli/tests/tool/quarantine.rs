@@ -70,7 +70,7 @@ fn run_and_init_warn_against_declaring_restarted_nodes_new() {
 }
 
 #[test]
-fn a_wait_that_covers_a_quarantine_waits_it_out_and_says_so_once() {
+fn run_waits_out_a_quarantine_with_one_notice_if_its_wait_limit_is_long_enough() {
     let scene = Scene::new(3);
     // One node of three in quarantine does not make the tool wait.
     scene.restart(&[0], Data::Lost);
@@ -103,7 +103,7 @@ fn a_wait_that_covers_a_quarantine_waits_it_out_and_says_so_once() {
 /// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop
 /// after a restart in docs/operations.md only observed the nodes, and never ended.
 #[test]
-fn running_a_job_before_each_check_lets_a_quarantine_end() {
+fn a_wiped_node_leaves_quarantine_while_short_jobs_and_doctor_alternate() {
     let scene = Scene::new(3);
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0], Data::Lost);

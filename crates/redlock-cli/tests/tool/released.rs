@@ -154,7 +154,7 @@ fn json_output_stays_compatible() {
 }
 
 #[test]
-fn json_output_of_runs_on_local_nodes_stays_compatible() {
+fn json_output_of_subcommands_that_start_their_own_nodes_stays_compatible() {
     let scene = Scene::new(1);
     let playing = printed("nodes of its own").into_iter().map(|expected| {
         let line = format!("exec {}", expected["line"].as_str().unwrap());
@@ -253,7 +253,7 @@ fn fits(expected: &Value, found: &Value) -> Result<(), String> {
 }
 
 #[test]
-fn a_field_that_is_missing_or_has_another_type_is_found() {
+fn json_comparison_rejects_missing_or_changed_fields_and_accepts_new_ones() {
     let released =
         json!({ "state": "held", "nodes": [{ "name": "a", "failure": null }, { "name": null }] });
     let further =
@@ -284,7 +284,7 @@ fn a_field_that_is_missing_or_has_another_type_is_found() {
 
 /// Scripts of earlier commits read these fields.
 #[test]
-fn deprecated_fields_have_the_values_of_the_present_ones() {
+fn deprecated_json_fields_have_the_same_values_as_their_replacements() {
     let scene = Scene::new(1);
     scene.write("wrong.toml", "tll = 5\n");
     let object = |line, code| scene.shell(line).finish().json(code);

@@ -64,7 +64,7 @@ fn a_command_that_exits_immediately_keeps_its_exit_code() {
 }
 
 #[test]
-fn a_release_that_fails_does_not_hide_that_the_command_succeeded() {
+fn a_failed_release_after_a_successful_command_warns_and_exits_with_0() {
     let scene = Scene::new(5);
     let servers = [0, 1, 2].map(|node| scene.cluster.pid(node).unwrap().to_string());
     scene
@@ -73,12 +73,12 @@ fn a_release_that_fails_does_not_hide_that_the_command_succeeded() {
     scene.assert_no_keys();
 }
 
-/// The bug: tool and guardian had a thread for each core, 130 on a large machine, and one that had read a
-/// password. Where no further thread was allowed, they panicked, and hung with the lock. The tool has one besides its own,
-/// which renews the lock while that is busy.
+/// The bug: tool and guardian had a thread for each core, 130 on a large machine, and one that had
+/// read a password. Where no further thread was allowed, they panicked, and hung with the lock. The
+/// tool's second thread is the watchdog, which renews the lock while the main thread is busy.
 #[cfg(target_os = "linux")]
 #[test]
-fn the_tool_and_its_guardian_have_few_threads() {
+fn the_tool_has_two_threads_and_its_guardian_process_has_one() {
     let scene = Scene::of(LocalCluster::builder().directive("requirepass", "secret"));
     scene.write("password", "secret\n");
     let tool = scene.holder("run --set=password_file=password k", "ready");

@@ -40,8 +40,8 @@ const MEMBERS: [&str; 3] = ["command", "child", "escaped"];
 /// Number of ways that are tested at the same time.
 const AT_ONCE: usize = 8;
 
-/// The first column of the table, the manners of the command, further options, and what happens: a line for a
-/// shell.
+/// The first column of the table, how the command reacts to signals, further options, and the shell
+/// command that causes the event.
 type Way = [&'static str; 4];
 
 const KILL_SOON: &str = "--kill-after=300ms";
@@ -198,9 +198,9 @@ fn take([name, manners, options, act]: Way, expected: &str) -> String {
 /// How the command and its descendants ended, and the signals that they received.
 fn ends(scene: &Scene) -> String {
     let [command, child, escaped] = MEMBERS.map(|name| {
-        let told = scene.read("told");
-        let told = told.lines().filter_map(|line| line.strip_prefix(name));
-        let mut parts: Vec<_> = told.map(str::trim).collect();
+        let received = scene.read("told");
+        let received = received.lines().filter_map(|line| line.strip_prefix(name));
+        let mut parts: Vec<_> = received.map(str::trim).collect();
         if is_running(id(scene, name)) {
             parts.push("still running");
         } else if parts.is_empty() {

@@ -4,7 +4,7 @@
 use crate::support::{Scene, assert_like};
 
 #[test]
-fn the_holder_is_named_and_the_exit_code_is_the_callers_choice() {
+fn run_on_a_held_lock_names_the_holder_and_exits_with_the_conflict_exit_code() {
     let scene = Scene::new(3);
     let _holder = scene.holder("run --set=owner=web-1:4711 k", "ready");
     let held = "redlock: \"k\" is held by web-1:4711 for another …";
@@ -27,7 +27,7 @@ fn the_holder_is_named_and_the_exit_code_is_the_callers_choice() {
 
 /// A job that would never run again must not go unnoticed.
 #[test]
-fn application_data_is_reported_even_if_conflicts_exit_with_success() {
+fn a_non_lock_key_is_reported_even_if_the_conflict_exit_code_is_0() {
     let scene = Scene::new(1);
     scene.redis(0, "HSET k field value");
     scene
@@ -41,7 +41,7 @@ fn application_data_is_reported_even_if_conflicts_exit_with_success() {
 }
 
 #[test]
-fn a_nested_run_of_the_same_key_does_not_wait_for_itself() {
+fn a_nested_run_of_the_same_key_is_refused_as_a_deadlock() {
     let scene = Scene::new(3);
     let message = "redlock: \"k\" is held by the enclosing `redlock run` (process …would deadlock…";
     // The same nodes by other names.
@@ -142,7 +142,7 @@ fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
 /// The bugs: `members` raised an alarm after a job that had asked for more votes, and `doctor` did
 /// not report later clients that used other nodes.
 #[test]
-fn members_and_doctor_agree_about_other_node_lists() {
+fn members_and_doctor_report_clients_with_other_nodes_but_not_with_a_larger_quorum() {
     let scene = Scene::new(4);
     let [ours, theirs] = [scene.nodes(&[0, 1, 2]), scene.nodes(&[0, 1, 3])];
     let judged = |code| {

@@ -34,7 +34,7 @@ const BACKUP: &str = "
 
 /// The bug: the pipeline got the signal too, so the script published half a dump and exited with 0.
 #[test]
-fn a_script_that_defers_sigterm_finishes_its_pipeline_and_is_reported_once() {
+fn a_script_that_defers_sigterm_finishes_its_pipeline_with_one_still_running_notice() {
     let scene = Scene::new(1);
     let mut tool = scene.script("run k", BACKUP);
     eventually("the dump has begun", || scene.read("dump.new") == "first\n");

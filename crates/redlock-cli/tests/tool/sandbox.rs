@@ -50,7 +50,7 @@ fn terminal_input_and_ctrl_c_reach_a_sandboxed_command() {
 
 /// The bug: the kernel gives the first process of a container no signal that it does not handle.
 #[test]
-fn a_signal_stops_each_command_running_as_pid_1() {
+fn sigterm_stops_doctor_tune_and_leader_running_as_pid_1() {
     if !is_possible() {
         return;
     }
@@ -80,7 +80,7 @@ exec redlock run k -- sh ./job
 /// The bug: on a terminal the command has no process group of its own. Without `/proc` the guardian
 /// found nothing to signal, and the command kept running after it had lost its lock.
 #[test]
-fn a_lost_lock_ends_a_command_on_a_terminal_without_proc() {
+fn a_lost_lock_terminates_a_command_on_a_terminal_even_without_procfs() {
     if !is_possible() {
         return;
     }

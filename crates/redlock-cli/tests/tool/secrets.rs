@@ -22,8 +22,8 @@ const SECRETS: [&str; 9] = [
     "of-sentinels-in-a-variable",
 ];
 
-/// Runs the tool in `directory` with `settings` as its file. It ends with this code, and says no secret and no line
-/// of `key`. Returns all that it says.
+/// Runs the tool in `directory` with `settings` as its file. Checks the exit code, and that the
+/// output has no secret and no line of `key`. Returns stdout and stderr.
 #[track_caller]
 fn run(directory: &Path, settings: &str, key: &str, arguments: &str, code: i32) -> String {
     fs::write(directory.join("redlock.toml"), settings).unwrap();
@@ -42,7 +42,7 @@ fn run(directory: &Path, settings: &str, key: &str, arguments: &str, code: i32) 
 }
 
 #[test]
-fn no_output_contains_a_secret() {
+fn config_output_settings_errors_and_connection_failure_logs_contain_no_secret() {
     let authority = Authority::new("ours");
     let files = authority.issue("127.0.0.1", Validity::Now);
     let key = fs::read_to_string(&files.key).unwrap();
@@ -111,7 +111,7 @@ fn no_output_contains_a_secret() {
 
 /// The full log with real servers, which accept a secret or refuse it.
 #[test]
-fn no_secret_is_logged() {
+fn no_secret_is_logged_when_authentication_succeeds_or_fails() {
     let authority = Authority::new("ours");
     let files = authority.issue("127.0.0.1", Validity::Now);
     let key = fs::read_to_string(&files.key).unwrap();
@@ -122,7 +122,7 @@ fn no_secret_is_logged() {
         .start()
         .unwrap();
     let directory = tempfile::tempdir().unwrap();
-    for (password, code, told) in [
+    for (password, code, expected_log) in [
         ("in-the-file", 0, "node is up"),
         ("in-a-variable", 69, "authentication failed"),
     ] {
@@ -136,7 +136,7 @@ fn no_secret_is_logged() {
         // A debug build needs a while for the TLS handshakes of the probes.
         let arguments = "-vv run --set connect_timeout=5s --no-wait job -- true";
         let text = run(directory.path(), &settings, &key, arguments, code);
-        assert!(text.contains(told), "{text}");
+        assert!(text.contains(expected_log), "{text}");
     }
 }
 
@@ -162,7 +162,7 @@ fn secrets_echoed_by_a_server_are_masked() {
     );
     let refused = "authentication failed: unknown command";
     for arguments in ["-vv doctor", "doctor --json"] {
-        // The beginning of a password is one, too.
+        // A prefix of a password is a secret too.
         let text = run(directory.path(), &settings, "Zq9", arguments, 69);
         assert_like(&text, &format!("…{refused}…{refused}…"));
     }

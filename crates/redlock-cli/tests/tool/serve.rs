@@ -29,7 +29,7 @@ pub(crate) fn ask(address: &str, command: &str) -> String {
 }
 
 #[test]
-fn a_lock_outlives_the_server_that_took_it() {
+fn a_lock_stays_held_across_a_restart_of_the_serve_process() {
     let scene = Scene::new(3);
     let take = "SET job 1 NX PX 600000";
     let (tool, address) = serve(&scene, "");

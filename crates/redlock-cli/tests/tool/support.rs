@@ -79,7 +79,7 @@ pub(crate) fn shell(line: &str) -> Command {
     shell
 }
 
-/// Checks a text, in which `…` stands for any other.
+/// Checks `text` against the pattern `expected`, in which `…` matches any text.
 #[track_caller]
 pub(crate) fn assert_like(text: &str, expected: &str) {
     assert!(is_like(text, expected), "{expected:?} is not:\n{text}");

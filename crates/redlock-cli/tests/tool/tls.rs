@@ -5,7 +5,8 @@ use redlock_testing::{LocalCluster, TlsFiles};
 use crate::certificates::{Authority, Validity};
 use crate::support::{Ended, Scene, shell};
 
-/// This variable decides which CAs the system trusts. A test cannot change it for its own process.
+/// `SSL_CERT_FILE` decides which CAs the system trusts. A test cannot change it for its own
+/// process.
 #[test]
 fn system_cas_are_trusted() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
@@ -13,7 +14,7 @@ fn system_cas_are_trusted() {
     let servers = LocalCluster::builder().nodes(1).tls(files);
     let scene = Scene::of(servers.directive("tls-auth-clients", "no"));
     let untrusted = "…not signed by a trusted CA…";
-    for (authority, code, told) in [(&ours, 0, ""), (&theirs, 69, untrusted)] {
+    for (authority, code, expected_stderr) in [(&ours, 0, ""), (&theirs, 69, untrusted)] {
         let trusted = authority.ca();
         let run = "redlock run --no-wait job -- true";
         scene
@@ -22,7 +23,7 @@ fn system_cas_are_trusted() {
                 trusted.display()
             ))
             .finish()
-            .tells(code, told);
+            .tells(code, expected_stderr);
     }
 }
 

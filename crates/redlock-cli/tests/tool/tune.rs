@@ -8,7 +8,7 @@ use crate::support::{Scene, assert_fits, assert_like};
 const TUNE: &str = "tune --duration=1s";
 
 #[test]
-fn verdicts_of_the_settings_determine_the_exit_code() {
+fn tune_check_exits_with_1_exactly_if_it_proposes_a_change() {
     let scene = Scene::new(3);
     for (drift, verdict) in [("0.01", "keep"), ("0", "unsafe")] {
         let ended = scene.run(&format!(
@@ -46,7 +46,7 @@ fn verdicts_of_the_settings_determine_the_exit_code() {
 }
 
 #[test]
-fn proposals_go_into_the_file_and_comments_stay() {
+fn tune_write_saves_proposals_keeps_comments_and_refuses_invalid_settings() {
     let scene = Scene::new(3);
     let write = format!("{TUNE} --write=redlock.toml");
     scene.write(
@@ -60,14 +60,14 @@ fn proposals_go_into_the_file_and_comments_stay() {
         &scene.read("redlock.toml"),
         "clock_drift_floor = \"2ms\" # ours\n…clock_drift_factor = 0.01\n…# The end.\n",
     );
-    // Nothing is written that could not be used.
+    // Nothing is written if the resulting settings would be invalid.
     let before = "ttl = \"10m\"\nmax_ttl = \"10m\"\nmin_validity = \"5m\"\n";
     scene.write("redlock.toml", before);
     scene.run(&write).tells(78, "…min_validity…");
     assert_eq!(scene.read("redlock.toml"), before);
 }
 
-/// The bug: the file was empty then.
+/// The bug: a failed write left the file empty.
 #[test]
 fn a_failed_write_leaves_the_settings_file_unchanged() {
     let scene = Scene::new(3);

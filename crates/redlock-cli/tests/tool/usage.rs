@@ -28,7 +28,7 @@ fn usage_errors_exit_with_64() {
 }
 
 #[test]
-fn help_and_version_are_no_errors_and_show_no_password() {
+fn help_and_version_exit_with_0_and_show_no_password() {
     let of_run = "…Examples:…REDLOCK_RESOURCE…REDLOCK_NODES…   75  another owner…  128+n…";
     for (arguments, text) in [
         ("--help", "…"),

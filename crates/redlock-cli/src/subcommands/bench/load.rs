@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn outage_is_a_failure_even_if_no_wait_has_timed_out() {
+    async fn an_outage_is_recorded_as_a_failure_even_if_no_lock_call_has_timed_out() {
         for (duration, failures) in [(MAX_WAIT / 2, 1), (MAX_WAIT * 3 / 2, 2)] {
             let cluster = InProcessCluster::new();
             let redlock = cluster.connect().await;

@@ -32,7 +32,7 @@ fn assert_findings(measured: [Measurements; 3], expected: &[&str]) {
 }
 
 #[test]
-fn round_trips_are_checked_against_node_timeout_and_ttl() {
+fn slow_round_trips_cause_advice_to_raise_node_timeout_and_ttl() {
     let table: [(u64, &[&str]); 3] = [
         (62, &[]),
         (

@@ -30,7 +30,7 @@ fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
             None,
             &["Step its clock with `chronyc makestep`"],
         ),
-        // All nodes agree, so this machine's clock is wrong. The difference costs nothing until
+        // All nodes agree, so this machine's clock is wrong. The offset is harmless until fencing
         // tokens are refused.
         ([30_000, 30_005, 29_990], None, &[]),
         (
@@ -38,7 +38,7 @@ fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
             skew,
             &[": this machine's clock is 1m 1s ahead of the nodes'"],
         ),
-        // The bug: the only right node was told to step its clock.
+        // The bug: the advice was to step the only correct clock.
         (
             [0, 3000, 3000],
             None,
@@ -52,7 +52,7 @@ fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
             None,
             &["a: its clock is 3.0 s ahead", "b: its clock is 3.0 s ahead"],
         ),
-        // This machine is alone.
+        // No node agrees with this machine's clock.
         (
             [3000, 3000, 3000 - 500],
             None,

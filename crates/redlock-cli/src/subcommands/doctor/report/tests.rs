@@ -37,7 +37,7 @@ fn unknown_clock_rate_is_shown_as_not_measured() {
 }
 
 #[test]
-fn a_rate_has_a_sign_and_its_uncertainty_is_rounded_up() {
+fn a_clock_rate_is_shown_with_its_sign_and_its_uncertainty_rounded_up() {
     let table = [
         (9000.4, 100.2, "+9000 ± 101 ppm"),
         (-0.4, 0.1, "+0 ± 1 ppm"),

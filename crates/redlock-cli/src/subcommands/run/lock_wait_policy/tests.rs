@@ -33,7 +33,7 @@ async fn wait(
 
 /// The bug: the wait ended after 25 s, and no host ran the job.
 #[tokio::test(start_paused = true)]
-async fn a_job_runs_when_the_quorum_is_back_after_half_of_the_hold_time() {
+async fn a_job_acquires_its_lock_if_the_quorum_returns_after_half_of_hold_at_least() {
     let (result, _) = wait(60, async |cluster| {
         sleep(Duration::from_secs(30)).await;
         cluster.reconnect();
@@ -43,7 +43,7 @@ async fn a_job_runs_when_the_quorum_is_back_after_half_of_the_hold_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_quorum_the_wait_ends_before_the_hold_time() {
+async fn without_a_quorum_the_wait_ends_at_max_wait_or_just_before_hold_at_least() {
     for (max_wait, expected) in [(10, 10), (40, 40), (60, 49)] {
         let (result, waited) = wait(max_wait, async |_| {}).await;
         let error = result.unwrap_err();

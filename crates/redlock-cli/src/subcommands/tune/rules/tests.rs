@@ -67,7 +67,7 @@ fn proposed_ttl_covers_reconnects_and_many_round_trips() {
 /// The bug: one pause among 30 votes was the 99th percentile, and raised the time limits
 /// permanently.
 #[test]
-fn one_pause_does_not_change_the_tail_latency() {
+fn a_single_outlier_does_not_change_the_tail_latency() {
     let mut votes = vec![ms(2); 30];
     votes[7] = ms(600);
     assert_eq!(tail_latency(&votes), Some(ms(2)));
@@ -176,7 +176,7 @@ fn a_majority_is_proposed_if_the_quorum_needlessly_requires_all_nodes() {
 
 /// The proposed settings are valid, and a second run proposes the same values.
 #[test]
-fn proposals_are_consistent_and_stable() {
+fn proposed_settings_are_valid_and_a_second_run_keeps_the_timeouts_and_ttl() {
     for (vote, restarts) in [1, 90, 700, 5000]
         .into_iter()
         .zip([RestartEffect::AreFree, RestartEffect::CostVotes].repeat(2))

@@ -21,7 +21,7 @@ fn writing_settings_preserves_the_rest_of_the_file() {
         apply_to_toml(&of_windows(before), values.into_iter()).unwrap(),
         of_windows(expected)
     );
-    // The bug: one line of Windows made all others such.
+    // The bug: one CRLF line ending converted all other lines to CRLF.
     let mixed = |text: &str| {
         text.replace("# Ours.\n", "# Ours.\r\n")
             .replace("# kept\n", "# kept\r\n")
