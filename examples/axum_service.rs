@@ -228,9 +228,9 @@ async fn run_demo(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     println!("client: invoice 43: {other}\n");
     answers.sort();
     let [charged, refused] = &answers;
-    let mut as_told = charged.starts_with("200");
-    as_told &= refused.starts_with("409 conflict (Retry-After: ");
-    as_told &= other.starts_with("200");
+    let mut as_expected = charged.starts_with("200");
+    as_expected &= refused.starts_with("409 conflict (Retry-After: ");
+    as_expected &= other.starts_with("200");
 
     println!("Two of the three nodes die.");
     cluster.kill(0)?;
@@ -239,8 +239,8 @@ async fn run_demo(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     println!("client: invoice 44: {outage}");
     let health = request(port, "GET", "/health").await?;
     println!("client: health: {}\n", health.replace('\n', "; "));
-    as_told &= outage.starts_with("503 service unavailable (Retry-After: ");
-    as_told &= health.starts_with("503");
+    as_expected &= outage.starts_with("503 service unavailable (Retry-After: ");
+    as_expected &= health.starts_with("503");
 
     let page = request(port, "GET", "/metrics").await?;
     println!("What Prometheus reads, a few lines of it:");
@@ -250,11 +250,11 @@ async fn run_demo(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     page.lines()
         .filter(shown)
         .for_each(|line| println!("  {line}"));
-    as_told &= page.contains("redlock_attempts_total{outcome=\"won\"} 2");
+    as_expected &= page.contains("redlock_attempts_total{outcome=\"won\"} 2");
 
     redlock.shutdown().await;
     serving.abort();
-    if !as_told {
+    if !as_expected {
         return Err("That is NOT how it should have gone.".into());
     }
     Ok(())

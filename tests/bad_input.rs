@@ -14,7 +14,7 @@ const THREE: &str = "nodes = [\"redis://a\", \"redis://b\", \"redis://c\"]\n";
 /// A wrong input, the kind of the mistake with its setting, and what the message says.
 type Row = (&'static str, &'static str, &'static str);
 
-/// Compares a mistake. `…` in the expected message stands for anything.
+/// Asserts the kind and message of an error. `…` in the expected message matches any text.
 #[track_caller]
 fn is_mistake(error: &SettingsError, input: &str, kind: &str, message: &str) {
     let reason = format!("{:?}", error.reason());
@@ -27,7 +27,7 @@ fn is_mistake(error: &SettingsError, input: &str, kind: &str, message: &str) {
     }
 }
 
-/// Compares the only mistake of these settings.
+/// Asserts that the settings have exactly one error, with this kind and message.
 #[track_caller]
 fn refused(builder: RedlockBuilder, input: &str, kind: &str, message: &str) {
     let mistakes = builder.settings().map(drop).expect_err(input);
@@ -438,7 +438,7 @@ const LINES: &[Row] = &[
 ];
 
 #[test]
-fn invalid_file_lines_are_rejected() {
+fn invalid_lines_in_a_settings_file_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("binary"), b"\xff\xfe").unwrap();
     let file = directory.path().join("r.toml");
@@ -731,7 +731,7 @@ const NODES: &[Row] = &[
 ];
 
 #[test]
-fn invalid_nodes_are_rejected() {
+fn invalid_node_urls_options_and_lists_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("r.toml");
     for (nodes, kind, message) in NODES {

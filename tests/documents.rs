@@ -67,7 +67,7 @@ fn every_link_resolves() {
 
 /// A registry shows a crate's README without the files around it.
 #[test]
-fn readmes_of_published_crates_link_to_no_file() {
+fn readmes_of_published_crates_have_no_relative_file_links() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut readmes = files(&root.join("crates"), "md");
     readmes.retain(|page| page.ends_with("README.md"));

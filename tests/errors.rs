@@ -91,10 +91,14 @@ macro_rules! reach_a_service {
     )*};
 }
 reach_a_service! {
-    anyhow: anyhow::Error, |error| &**error, anyhow::Error::from(NoTable).context("marking the invoice as paid");
-    eyre: eyre::Report, |error| &**error, eyre::Report::from(NoTable).wrap_err("marking the invoice as paid");
-    boxed: Boxed, |error| &**error, Boxed::from(Listed::from(NoTable));
-    listed: Listed, |error| error, Listed::from(NoTable);
+    errors_keep_their_cause_when_converted_to_anyhow:
+        anyhow::Error, |error| &**error, anyhow::Error::from(NoTable).context("marking the invoice as paid");
+    errors_keep_their_cause_when_converted_to_eyre:
+        eyre::Report, |error| &**error, eyre::Report::from(NoTable).wrap_err("marking the invoice as paid");
+    errors_keep_their_cause_when_converted_to_a_boxed_error:
+        Boxed, |error| &**error, Boxed::from(Listed::from(NoTable));
+    errors_keep_their_cause_when_converted_to_a_custom_enum:
+        Listed, |error| error, Listed::from(NoTable);
 }
 
 /// The bug: the log said "marking the invoice as paid", and "no such table" was lost.
@@ -228,7 +232,7 @@ async fn try_run_reports_contention_for_mutex_multi_rwlock_and_semaphore() {
 }
 
 #[test]
-fn an_error_says_when_to_try_again() {
+fn lock_and_run_errors_report_contention_retryability_and_retry_delay() {
     let waited = |last: LockError| LockError::Timeout {
         max_wait: WAIT,
         last: last.into(),
@@ -309,7 +313,7 @@ async fn lease_check_fails_after_a_loss_or_a_release() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_wait_is_a_timeout_for_any_cause() {
+async fn exceeding_max_wait_is_a_timeout_under_both_contention_and_outage() {
     let (cluster, redlock) = service().await;
     let taken = redlock.mutex("taken").unwrap().max_wait(WAIT);
     assert!(taken.lock().await.unwrap_err().is_timeout());

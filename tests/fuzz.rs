@@ -56,7 +56,7 @@ fn seeds(name: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn seed_corpus_passes() {
+fn inputs_of_the_seed_corpus_cause_no_panic() {
     for (name, target) in [
         ("settings", settings::run as fn(&[u8])),
         ("replies", replies::run),

@@ -1,4 +1,4 @@
-//! Guards the layout: which part may name which.
+//! Checks the layering: which module may import which.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
@@ -135,7 +135,7 @@ fn connection_multiplexer_and_transport_import_no_higher_modules() {
 }
 
 #[test]
-fn external_names_appear_only_in_their_wrapper_modules() {
+fn redis_rs_system_rng_and_system_clock_are_used_only_in_their_wrapper_modules() {
     for file in sources(&source_dir()) {
         let part = part_of(&file);
         let text = fs::read_to_string(&file).unwrap();

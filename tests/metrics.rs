@@ -195,7 +195,7 @@ async fn both_versions_of_the_metrics_crate_export_the_same_series() {
     }
 }
 
-/// The bug: such a node did not appear in the metrics at all.
+/// The bug: a node that had never connected did not appear in the metrics at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connected_gauge_is_zero_for_every_node_before_the_first_connection() {
     let recorder = PrometheusBuilder::new().build_recorder();
@@ -218,7 +218,7 @@ async fn connected_gauge_is_zero_for_every_node_before_the_first_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gauge_says_whether_a_background_campaign_leads() {
+async fn leader_gauge_is_one_only_while_a_background_campaign_leads() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let page = recorder.handle();
     let _recorder = metrics::set_default_local_recorder(&recorder);

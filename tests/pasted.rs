@@ -11,7 +11,7 @@ const CHECKOUT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The bug: eleven of these programs lacked lines that only rustdoc sees, or dependencies.
 #[test]
-fn programs_on_pages_compile_in_a_new_package() {
+fn rust_code_blocks_of_the_docs_compile_in_a_new_package() {
     let packages = tempfile::tempdir().unwrap();
     let mut programs = 0;
     for page in pages() {
@@ -65,7 +65,7 @@ async fn runs() {
 ";
 
 #[test]
-fn examples_that_need_only_a_client_succeed() {
+fn doc_examples_that_need_only_a_client_succeed_on_in_process_nodes() {
     let mut modules = Vec::new();
     for page in pages() {
         let text = fs::read_to_string(&page).unwrap();

@@ -104,7 +104,7 @@ fn rolling_deploy_example_reports_no_lost_or_shared_lock() {
 
 /// The example itself checks that there is one leader at a time and that terms grow.
 #[test]
-fn leaders_follow_each_other_and_step_down_without_a_quorum() {
+fn leader_election_example_changes_leader_after_resignation_and_quorum_loss() {
     let story = story("leader_election", &[]);
     assert_eq!(story.matches("I lead, in term").count(), 3, "{story}");
     let mut rest = story.as_str();
@@ -122,7 +122,7 @@ fn leaders_follow_each_other_and_step_down_without_a_quorum() {
 
 /// The job runs once a night, although hosts are late and a node is down.
 #[test]
-fn one_host_of_many_runs_a_job() {
+fn cron_job_example_runs_each_job_on_exactly_one_host() {
     let story = story("cron_job", &[]);
     assert_eq!(story.matches("I make the report").count(), 2, "{story}");
     assert_eq!(story.matches("another host does").count(), 6, "{story}");

@@ -61,8 +61,8 @@ impl Picture {
 
     /// Draws a path as a line.
     pub fn line(&mut self, path: &str, colour: &str, width: u32) {
-        let look = format!("fill=\"none\" stroke=\"{colour}\" stroke-width=\"{width}\"");
-        self.add("path", format_args!("d=\"{path}\" {look}"), "");
+        let stroke_style = format!("fill=\"none\" stroke=\"{colour}\" stroke-width=\"{width}\"");
+        self.add("path", format_args!("d=\"{path}\" {stroke_style}"), "");
     }
 
     /// Fills a path.

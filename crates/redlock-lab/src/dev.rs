@@ -67,10 +67,10 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
 /// Reports each server that exits unexpectedly, once. Never returns.
 async fn report_server_exits(cluster: &LocalCluster, report: Report) {
     let mut running: Vec<usize> = (0..cluster.len()).collect();
-    let mut looks = interval(CHECK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(CHECK_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        polls.tick().await;
         running.retain(|node| match cluster.state(*node) {
             NodeState::Running | NodeState::Paused => true,
             NodeState::Stopped => {

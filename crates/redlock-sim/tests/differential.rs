@@ -28,7 +28,7 @@ struct Client {
 }
 
 impl Client {
-    /// Asks both servers one thing.
+    /// Sends one request to both servers, and returns the real and the simulated reply.
     fn ask(&mut self, simulated: &mut Server, request: &[u8], now: WallTime) -> [Reply; 2] {
         self.real.get_mut().write_all(request).unwrap();
         let theirs = Reply::read(&mut self.real).unwrap();
@@ -230,7 +230,7 @@ fn until(from: &mut impl BufRead, mark: &str) -> Vec<Reply> {
     replies.take_while(|reply| !is_mark(reply)).collect()
 }
 
-/// The same with items in order, of which so many belong together.
+/// Sorts the items of a reply, in groups of `size` consecutive items.
 fn sorted(reply: Reply, size: usize) -> Reply {
     if let Reply::Map(mut fields) = reply {
         fields.sort_by_key(|(name, _)| format!("{name:?}"));
@@ -394,13 +394,13 @@ fn info_fields_of_the_simulated_server_match_those_of_a_real_one() {
     ];
     for line in simulated.lines() {
         let (name, value) = line.split_once(':').unwrap();
-        let told = real
+        let real_value = real
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        let told = told.unwrap_or_else(|| panic!("{name} is told by no real server"));
+        let real_value = real_value.unwrap_or_else(|| panic!("{name} is told by no real server"));
         assert!(
-            told == value || own.contains(&name) || name.ends_with("_version"),
-            "{name}: {told}"
+            real_value == value || own.contains(&name) || name.ends_with("_version"),
+            "{name}: {real_value}"
         );
     }
 }

@@ -25,14 +25,14 @@ fn server(persistence: Persistence) -> Server {
     )
 }
 
-/// Asks on a connection; the answer as it is on the wire.
+/// Sends a command on a connection, and returns the reply in wire format.
 fn ask(server: &mut Server, client: ConnectionId, words: &str, now: WallTime) -> String {
     let words: Vec<_> = words.split(' ').collect();
     server.receive(client, &encode(&words), now);
     String::from_utf8(server.take_output(client)).unwrap()
 }
 
-/// Asks on a connection of its own.
+/// Sends a command on a new connection.
 fn tell(server: &mut Server, words: &str, now: WallTime) -> String {
     let client = server.connect(now).unwrap();
     let answer = ask(server, client, words, now);
@@ -133,7 +133,7 @@ fn a_crash_ends_connections_and_forgets_scripts() {
 }
 
 #[test]
-fn a_promoted_replica_lacks_the_last_writes_and_remembers_its_master() {
+fn a_promoted_replica_lacks_the_last_writes_and_gets_a_new_replication_id() {
     let mut master = server(Persistence::Always);
     tell(&mut master, "SET early 1", at(0));
     let mut replica = master.attach_replica("b", at(0));
@@ -165,7 +165,7 @@ fn keys_expire_by_the_clock_that_the_caller_sets() {
 }
 
 #[test]
-fn full_memory_refuses_and_evictions_are_counted() {
+fn set_fails_with_oom_when_memory_is_full_and_info_reports_evicted_keys() {
     let mut server = server(Persistence::Always);
     tell(&mut server, "SET lock token", at(0));
     server.set_full(true);

@@ -38,7 +38,7 @@ fn every_node_is_an_independent_master() {
 }
 
 #[test]
-fn keys_leaves_out_internal_ones() {
+fn listing_keys_omits_the_internal_keys_of_the_library() {
     let cluster = LocalCluster::start(1).unwrap();
     assert_eq!(cluster.keys(0).unwrap(), Vec::<String>::new());
     for key in ["b", "redlock-quorum:node", "a", "redlock:b"] {
@@ -88,7 +88,7 @@ fn a_restart_from_a_backup_loses_the_later_writes() {
 }
 
 #[test]
-fn a_volatile_node_keeps_nothing() {
+fn a_volatile_node_loses_its_keys_on_restart() {
     let cluster = LocalCluster::builder()
         .nodes(1)
         .durability(Durability::Volatile)
@@ -116,7 +116,7 @@ fn a_paused_node_answers_after_it_is_resumed() {
 }
 
 #[test]
-fn faults_may_be_repeated_and_combined() {
+fn pause_and_kill_are_idempotent_but_a_stopped_node_cannot_be_paused_or_resumed() {
     let cluster = LocalCluster::start(1).unwrap();
     cluster.resume(0).unwrap();
     cluster.pause(0).unwrap();
@@ -142,7 +142,7 @@ fn faults_may_be_repeated_and_combined() {
 }
 
 #[test]
-fn a_node_that_exits_counts_as_stopped() {
+fn a_node_that_exits_is_reported_as_stopped() {
     let cluster = LocalCluster::start(1).unwrap();
     let pid = cluster.pid(0).unwrap();
     assert!(matches!(
@@ -157,7 +157,7 @@ fn a_node_that_exits_counts_as_stopped() {
 }
 
 #[test]
-fn a_wrong_directive_shows_in_the_error() {
+fn an_unknown_directive_fails_the_start_with_an_error_that_names_it() {
     let error = LocalCluster::builder()
         .nodes(1)
         .directive("no-such-directive", "1")
@@ -172,7 +172,7 @@ fn a_wrong_directive_shows_in_the_error() {
 }
 
 #[test]
-fn a_panicking_test_leaves_nothing_behind() {
+fn a_panicking_test_leaves_no_server_process_or_directory_behind() {
     let mut seen = None;
     let panicked = catch_unwind(AssertUnwindSafe(|| {
         let cluster = LocalCluster::start(3).unwrap();

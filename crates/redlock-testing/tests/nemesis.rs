@@ -65,7 +65,7 @@ fn pttl(nodes: &dyn Nodes, node: usize, key: &str) -> i64 {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn every_nemesis_of_linked_local_nodes_is_applied_and_healed() {
+fn every_nemesis_can_be_applied_and_healed_on_a_local_node_behind_a_proxy() {
     let cluster = LocalCluster::builder()
         .nodes(1)
         .adjustable_clocks()
@@ -128,7 +128,7 @@ fn an_unsupported_nemesis_is_refused_with_a_reason() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn clocks_are_stepped_and_run_at_another_rate() {
+fn the_clock_of_a_single_node_can_be_stepped_and_sped_up() {
     let cluster = LocalCluster::builder()
         .nodes(2)
         .adjustable_clocks()
@@ -274,7 +274,7 @@ fn data_delayed_by_a_partition_arrives_after_healing() {
 }
 
 #[test]
-fn connections_of_one_client_are_reset_and_new_ones_too() {
+fn a_reset_fault_breaks_open_and_new_connections_of_only_the_targeted_client() {
     let linked = Linked::new(LocalCluster::start(1).unwrap(), 2).unwrap();
     let mut stream = connect(&linked, 0);
     ping(&mut stream).unwrap();
@@ -285,7 +285,7 @@ fn connections_of_one_client_are_reset_and_new_ones_too() {
     linked.set_link(Clients::All, 0, Link::Open);
     let mut stream = connect(&linked, 0);
     ping(&mut stream).unwrap();
-    // The bug: the connection saw the second setting alone.
+    // The bug: the connection missed a reset that was healed at once.
     linked.set_link(Clients::All, 0, Link::Reset);
     linked.set_link(Clients::All, 0, Link::Open);
     assert!(ping(&mut stream).is_err());
@@ -293,7 +293,7 @@ fn connections_of_one_client_are_reset_and_new_ones_too() {
 }
 
 #[test]
-fn clients_are_paused_and_killed() {
+fn a_client_process_survives_a_pause_and_can_be_killed_while_paused() {
     let mut client = Command::new("sleep")
         .arg("600")
         .stdin(Stdio::null())

@@ -90,7 +90,7 @@ async fn a_database_call_keeps_its_lock_when_the_caller_is_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closure_is_cancelled_within_the_ttl_of_a_partition() {
+async fn work_under_a_lock_is_cancelled_within_one_ttl_after_a_partition() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     let work = tokio::spawn(async move { rebuild_index(&redlock).await });

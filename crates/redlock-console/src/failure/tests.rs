@@ -3,9 +3,9 @@ use std::time::Duration;
 
 use super::*;
 
-/// `docs/messages.md` has what `redlock run` says of its lock, as it is printed.
+/// `docs/messages.md` lists the lock failures of `redlock run` exactly as they are printed.
 #[test]
-fn lock_messages_of_run_are_documented() {
+fn lock_failure_messages_of_the_run_command_are_documented() {
     let key = "job".to_owned();
     let command = ExitStatus::from_raw(15);
     let max_hold = Loss::MaxHold {

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_process_name_may_contain_field_separators() {
+fn proc_stat_is_parsed_even_if_the_process_name_has_spaces_and_parentheses() {
     let fields = "S 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711 0";
     let process = parse_proc_stat(&format!("42 (a) (b Z 1 2) {fields}")).unwrap();
     assert_eq!(

@@ -51,7 +51,7 @@ fn only_url_credentials_are_masked_in_output() {
 
 /// The bug: the mask swallowed the rest of a check, which left an assignment that always succeeds.
 #[test]
-fn script_keeps_everything_but_its_passwords() {
+fn masking_a_shell_script_replaces_its_passwords_and_keeps_the_rest() {
     for (script, expected) in [
         ("PGPASSWORD=x false", "PGPASSWORD=*** false"),
         ("PGPASSWORD='x y'z\\ z; false", "PGPASSWORD=***; false"),

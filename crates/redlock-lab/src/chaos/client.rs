@@ -319,14 +319,14 @@ async fn work_under_lock(
     if let Some(counter) = counter {
         return increment_counter(counter, next.hold, || guard.is_valid()).await;
     }
-    let mut looks = interval(CHECK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(CHECK_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ended = sleep(next.hold);
     tokio::pin!(ended);
     for number in 1_u32.. {
         tokio::select! {
             () = &mut ended => return,
-            _ = looks.tick() => {}
+            _ = polls.tick() => {}
         }
         reported.report_changes(guard);
         let is_to_write = number.is_multiple_of(CHECKS_PER_WRITE);

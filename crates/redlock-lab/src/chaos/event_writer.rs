@@ -75,16 +75,16 @@ impl ReportedLease {
 
     /// Waits for `time`, and meanwhile reports renewals, expiry and loss of the lease.
     pub(super) async fn report_changes_for(&mut self, time: Duration, guard: &Guard) {
-        let mut looks = interval(CHECK_INTERVAL);
+        let mut polls = interval(CHECK_INTERVAL);
         let ended = sleep(time);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tokio::pin!(ended);
         loop {
             tokio::select! {
                 biased;
                 loss = guard.lost(), if self.state != State::LossReported => self.report_loss(&loss),
                 () = &mut ended => return,
-                _ = looks.tick() => self.report_changes(guard),
+                _ = polls.tick() => self.report_changes(guard),
             }
         }
     }

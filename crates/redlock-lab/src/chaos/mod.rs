@@ -362,7 +362,7 @@ impl Run {
         report: Report,
     ) -> BTreeSet<String> {
         let began = clock::now();
-        let mut is_told = false;
+        let mut is_announced = false;
         loop {
             let nodes = (0..self.targets.node_count()).collect();
             let found = match self.node_source {
@@ -376,7 +376,7 @@ impl Run {
             if found.is_empty() || clock::since(began) >= EARLIER_LOCKS_TIMEOUT {
                 return found.into_iter().map(|key| key.value).collect();
             }
-            if !std::mem::replace(&mut is_told, true) {
+            if !std::mem::replace(&mut is_announced, true) {
                 report.notice("waiting until the locks of an earlier run have expired");
             }
             tokio::time::sleep(EARLIER_LOCKS_INTERVAL).await;

@@ -51,7 +51,7 @@ fn table() -> [(Reply, &'static str, &'static str); 13] {
 }
 
 #[test]
-fn resp2_and_resp3_have_their_own_encodings() {
+fn each_reply_type_has_the_expected_encoding_in_resp2_and_resp3() {
     for (reply, old, new) in table() {
         for (protocol, expected) in [(Protocol::Resp2, old), (Protocol::Resp3, new)] {
             let mut out = Vec::new();

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
-/// Otherwise one command that waits for its nodes keeps all others of a shared connection.
+/// Otherwise a command that waits for the nodes would block all others on a shared connection.
 #[tokio::test]
 async fn a_command_waits_only_for_earlier_ones_about_its_lock() {
     let mut running = RunningCommands::default();

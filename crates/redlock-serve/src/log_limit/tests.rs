@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn each_kind_is_logged_once_a_minute_with_a_suppressed_count() {
+fn each_message_kind_is_logged_once_a_minute_with_a_suppressed_count() {
     let mut lines = LogLimiter::default();
     let start = now();
     let mut at = |seconds, kind| lines.admit(kind, start + Duration::from_secs(seconds));

@@ -277,7 +277,7 @@ fn a_lock_is_taken_read_extended_and_released_through_any_server() {
 
 /// Spring Integration 7.1, and clients of Valkey.
 #[test]
-fn a_lock_is_extended_and_released_by_its_value() {
+fn ifeq_commands_extend_or_release_a_lock_only_if_its_value_matches() {
     let scene = Scene::new();
     let conversation = "
         a: SET k a NX PX 10000 => +OK
@@ -317,7 +317,7 @@ fn errors_have_the_prefixes_that_clients_expect() {
     play(&mut [Scene::new().client()], conversation);
 }
 
-/// A lock of the library has an owner label that a client may have as its value, too.
+/// A proxy client's lock value may equal the owner label of a library client's lock.
 #[test]
 fn proxy_clients_cannot_take_extend_or_delete_a_library_clients_lock() {
     let scene = Scene::new();
@@ -378,7 +378,7 @@ fn scripts_act_on_the_current_value_and_a_refused_script_changes_nothing() {
 /// A holder reads its value, is delayed, and deletes the key of the next holder, which uses another
 /// server.
 #[test]
-fn a_late_get_then_del_spares_the_next_holder() {
+fn an_expired_holder_cannot_delete_or_shorten_the_next_holders_lock() {
     let conversation = "
         a: SET k a NX PX 1000 => +OK
         a: GET k => a
@@ -431,7 +431,7 @@ fn a_client_whose_lock_expired_can_acquire_and_release_it_again() {
 /// The order of events: a late `DEL` sees that its lock still lasts, because another server has extended it; the lock
 /// is released and taken; the `DEL` is carried out. The bug: it released the new lock.
 #[test]
-fn a_late_delete_spares_a_lock_acquired_concurrently() {
+fn a_delayed_del_does_not_release_a_lock_acquired_while_it_was_in_flight() {
     let scene = Scene::new();
     let (port, _server) = scene.serve_patiently(pending());
     let [mut late, mut next] = [Client::connect(port), scene.client()];
@@ -452,9 +452,9 @@ fn a_late_delete_spares_a_lock_acquired_concurrently() {
     assert_eq!(next.ask("GET k"), "b");
 }
 
-/// Many programs have the same value each time.
+/// Many programs use the same lock value for every acquisition.
 #[test]
-fn a_transaction_does_nothing_when_the_lock_has_changed_hands() {
+fn exec_aborts_if_the_watched_lock_was_reacquired_with_the_same_value() {
     let conversation = "
         a: SET k 1 NX PX 60000 => +OK
         a: WATCH k => +OK
@@ -474,7 +474,7 @@ fn a_transaction_does_nothing_when_the_lock_has_changed_hands() {
 }
 
 #[test]
-fn empty_transaction_checks_every_watched_lock() {
+fn an_empty_transaction_aborts_if_any_watched_lock_has_changed() {
     let conversation = "
         a: WATCH k l => +OK
         b: SET l 1 NX PX 60000 => +OK
@@ -547,7 +547,7 @@ fn a_release_script_may_publish_a_notification() {
 }
 
 #[test]
-fn a_command_with_too_many_names_is_refused() {
+fn a_command_with_more_than_1024_keys_is_refused() {
     let scene = Scene::new();
     let mut client = scene.client();
     let names = " k".repeat(1025);
@@ -602,7 +602,7 @@ fn a_half_closed_connection_gets_its_replies() {
     assert_eq!(client.rest(), "+OK\r\n+PONG\r\n");
 }
 
-/// A page that a browser shows can make it send such a request to this machine.
+/// A web page can make a browser send such a request to localhost.
 #[test]
 fn an_http_request_gets_a_protocol_error_and_is_disconnected() {
     let scene = Scene::new();
@@ -654,9 +654,9 @@ fn a_connection_over_the_limit_gets_an_error() {
     assert_eq!(first.ask("PING"), "+PONG");
 }
 
-/// "Taken" would be a lie, and so would "free".
+/// Without a quorum the state of a lock is unknown, so neither "held" nor "free" is a valid reply.
 #[test]
-fn an_outage_always_returns_an_error() {
+fn lock_commands_fail_with_unavailable_while_the_nodes_are_unreachable() {
     let scene = Scene::new();
     let mut clients = [scene.client()];
     play(&mut clients, "a: SET k a NX PX 60000 => +OK");
@@ -683,7 +683,7 @@ fn an_outage_always_returns_an_error() {
 }
 
 #[test]
-fn shutdown_during_an_outage_names_orphaned_locks() {
+fn shutdown_during_an_outage_returns_locks_with_an_unconfirmed_acquire_or_release() {
     let scene = Scene::new();
     let (stop, stopped) = oneshot::channel::<()>();
     let stopping = async { drop(stopped.await) };

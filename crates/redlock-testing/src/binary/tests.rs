@@ -27,7 +27,7 @@ fn directories_and_plain_files_are_not_executables() {
 }
 
 #[test]
-fn the_error_says_how_to_get_a_server() {
+fn the_error_for_a_missing_server_binary_says_how_to_install_one() {
     let text = find_named_server(Path::new("/nonexistent/redis-server"))
         .unwrap_err()
         .to_string();

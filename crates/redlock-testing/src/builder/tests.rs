@@ -19,7 +19,7 @@ fn a_directive_with_a_newline_or_a_malformed_name_is_rejected() {
 }
 
 #[test]
-fn a_cluster_has_the_ports_that_were_chosen() {
+fn a_cluster_uses_the_requested_port_and_fails_if_it_is_occupied() {
     let free = ReservedPort::reserve_any(ExtraPorts::None)
         .unwrap()
         .number();
@@ -35,7 +35,7 @@ fn a_cluster_has_the_ports_that_were_chosen() {
 }
 
 #[test]
-fn the_number_of_nodes_is_bounded() {
+fn a_node_count_outside_1_to_64_is_rejected() {
     for asked in [0, MAX_NODES + 1, usize::MAX] {
         let text = LocalCluster::start(asked).unwrap_err().to_string();
         assert!(

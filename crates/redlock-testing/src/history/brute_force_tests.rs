@@ -10,7 +10,7 @@ type Findings = (Vec<[String; 2]>, Vec<(String, u64, Order)>, usize);
 
 proptest! {
     #[test]
-    fn sweep_matches_pairwise_comparison(sections in histories()) {
+    fn checker_finds_the_same_violations_as_a_comparison_of_all_pairs(sections in histories()) {
         prop_assert_eq!(sweep(&sections), all_pairs(&sections));
     }
 }

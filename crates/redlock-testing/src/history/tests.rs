@@ -25,10 +25,10 @@ fn requested(requested_at: u64, section: Section) -> Section {
 
 /// The violations of a history, each as its kind and its clients.
 fn judge(sections: &[Section]) -> String {
-    told(check(sections).violations())
+    summarize(check(sections).violations())
 }
 
-fn told(violations: &[Violation]) -> String {
+fn summarize(violations: &[Violation]) -> String {
     let violations: Vec<_> = violations.iter().map(short).collect();
     violations.join(", ")
 }
@@ -52,7 +52,7 @@ fn more_concurrent_holders_than_permits_are_reported_as_a_violation() {
         held("b", 15, 30, 2),
         held("c", 20, 40, 3),
     ];
-    let judge = |sections: &[Section], permits| told(check_permits(sections, permits).violations());
+    let judge = |sections: &[Section], permits| summarize(check_permits(sections, permits).violations());
     assert_eq!(judge(&three, 2), "");
     assert_eq!(judge(&three, 1), "TooMany a b, TooMany b c");
     let fourth = [&three[..], &[held("d", 29, 31, 4)]].concat();
@@ -91,7 +91,7 @@ fn timing_violations_can_be_excluded() {
     ];
     assert_eq!(judge(&sections), "Overlap a b, Requested a b, Ended a c");
     let left = check(&sections).regardless_of_timing();
-    assert_eq!(told(left.violations()), "Requested a b");
+    assert_eq!(summarize(left.violations()), "Requested a b");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_number_of_reported_overlaps_is_capped() {
 }
 
 #[test]
-fn some_client_must_acquire_within_the_bound() {
+fn a_waiter_is_reported_as_stuck_if_no_client_acquires_within_the_bound() {
     const HEALED: u64 = 100;
     const BOUND: u64 = 50;
     let waiter = |requested_at, left_at| Waiter {
@@ -149,7 +149,7 @@ fn some_client_must_acquire_within_the_bound() {
         ),
     ] {
         let verdict = check_progress(&sections, &waiters, HEALED, BOUND);
-        assert_eq!(told(verdict.violations()), expected, "{name}");
+        assert_eq!(summarize(verdict.violations()), expected, "{name}");
     }
 }
 
@@ -167,7 +167,7 @@ fn a_leftover_key_is_a_violation_unless_its_holder_crashed() {
     let sections = [held("a", 10, 20, 1), crashed];
     let verdict = check_left_keys(&sections, &[left("r"), left("crashed"), left("never won")]);
     assert_eq!(
-        told(verdict.violations()),
+        summarize(verdict.violations()),
         "KeyLeft n1 r, KeyLeft n1 never won"
     );
 }
@@ -237,8 +237,8 @@ fn violations_during_a_breached_assumption_are_excused() {
         ),
     ] {
         let verdict = check(&sections).excusing(&breaches);
-        assert_eq!(told(verdict.violations()), left, "{name}");
-        assert_eq!(told(verdict.excused()), excused, "{name}");
+        assert_eq!(summarize(verdict.violations()), left, "{name}");
+        assert_eq!(summarize(verdict.excused()), excused, "{name}");
     }
     // Only nodes that forget their scores give a token twice.
     let twice = check(&[held("a", 10, 12, 1), held("b", 20, 22, 1)]);
@@ -252,7 +252,7 @@ fn violations_during_a_breached_assumption_are_excused() {
 }
 
 #[test]
-fn a_loss_must_be_timely_and_final() {
+fn a_late_loss_notice_or_a_lease_that_becomes_valid_again_is_a_violation() {
     let loss = |told_at, valid_again_at| LossNotice {
         client: "a".to_owned(),
         resource: "r".to_owned(),
@@ -296,7 +296,7 @@ fn a_loss_must_be_timely_and_final() {
         ("held again", loss(100, Some(101)), vec![], "Revived a"),
     ] {
         let verdict = check_losses(&[loss], &standstills, 10);
-        assert_eq!(told(verdict.violations()), expected, "{name}");
+        assert_eq!(summarize(verdict.violations()), expected, "{name}");
     }
 }
 
@@ -318,5 +318,5 @@ fn an_accepted_write_with_a_smaller_fencing_token_is_reported_as_stale() {
         write("f", "r", 6, Answer::Accepted),
     ];
     let verdict = check_writes(&writes);
-    assert_eq!(told(verdict.violations()), "StaleWrite d e");
+    assert_eq!(summarize(verdict.violations()), "StaleWrite d e");
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn the_commands_of_a_script_belong_to_its_caller() {
+fn commands_of_a_script_are_attributed_to_the_client_that_called_it() {
     let mut client = None;
     let call = r#"17.000002 [0 [::1]:4711] "evalsha" "f00" "0""#;
     assert_eq!(parse_line(call, &["DEL"], &mut client), None);

@@ -4,7 +4,7 @@ use super::super::binary;
 use super::*;
 
 #[test]
-fn a_port_that_was_taken_is_replaced_where_that_is_allowed() {
+fn a_server_whose_port_is_occupied_moves_to_another_only_if_retries_are_allowed() {
     let directory = tempfile::tempdir().unwrap();
     // Ends the servers that a failing test leaves.
     let reaper = CleanupProcess::start(directory.path()).unwrap();

@@ -1,6 +1,7 @@
 use super::*;
 
-/// The faults of a released report depend on these numbers.
+/// A seed from a released version's report reproduces its faults only if these numbers stay the
+/// same.
 #[test]
 fn seeded_sequence_is_stable_across_versions() {
     let mut random = Random::new(7);

@@ -110,7 +110,7 @@ async fn stored_balance(database: &Client) -> i64 {
 }
 
 #[tokio::test]
-async fn postgres_loses_no_update_if_reads_stamp() {
+async fn postgres_loses_no_update_if_reads_store_the_fencing_token() {
     let database = connect_postgres("orders").await;
     database.batch_execute(postgres::TABLE).await.unwrap();
     let guards = stale_and_current().await;

@@ -109,7 +109,8 @@ async fn no_update_is_lost_wherever_a_holder_is_paused() {
     }
 }
 
-/// The bug: a repeated stamp and an unchanged balance count no row, which told the holder to stop.
+/// The bug: a repeated stamp or an unchanged balance affected no row, which the holder took for a
+/// refusal.
 #[test]
 fn the_holder_may_stamp_twice_and_write_an_unchanged_balance() {
     let mut database = connect("unchanged", CHANGED_ROWS);

@@ -3,7 +3,7 @@
 //!
 //! Each program gets a port and a word, and prints a line for each call:
 //!
-//! - `same`: what it is told of both has to be the same.
+//! - `same`: both servers must give the same results.
 //! - `refused`: what one Redis does and a quorum cannot. Each call has to fail: any other answer is a "yes" to somebody.
 //! - `outage`: too few nodes answer, and each call has to fail.
 //! - `lock`: it contends for locks, as `client.py` describes it.
@@ -95,13 +95,13 @@ impl Program {
         String::from_utf8(ran.stdout).unwrap()
     }
 
-    /// Each call has to fail, and there are some.
+    /// Asserts that the program makes more than three calls, and that each of them fails.
     fn fails(&self, port: u16, how: &str) {
-        let told = self.run(port, how);
+        let printed = self.run(port, how);
         let is_error = |line: &str| line.ends_with(": raises");
         assert!(
-            told.lines().count() > 3 && told.lines().all(is_error),
-            "{} {how}: {told}",
+            printed.lines().count() > 3 && printed.lines().all(is_error),
+            "{} {how}: {printed}",
             self.library
         );
     }

@@ -1,4 +1,4 @@
-//! Locks of programs that know one Redis, unchanged but for the address, which is that of `redlock serve`.
+//! Programs that are written for a single Redis run unchanged against `redlock serve`.
 
 use std::time::Duration;
 

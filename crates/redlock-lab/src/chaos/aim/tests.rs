@@ -81,7 +81,7 @@ impl Scene {
 }
 
 #[test]
-fn a_holder_is_hit_within_its_hold_and_until_another_instance_has_the_lock() {
+fn a_holder_is_paused_mid_hold_until_another_instance_acquires_its_lock() {
     let mut scene = Scene::new();
     scene.log.service.locks = ObservedLocks::new(1);
     scene.take(0, "a", 100);
@@ -139,7 +139,7 @@ fn a_fault_confirmed_only_after_the_lock_was_taken_over_counts_as_a_hit() {
 }
 
 #[test]
-fn a_miss_is_healed_at_once_and_tried_again() {
+fn a_fault_that_misses_the_hold_is_healed_at_once_and_retried() {
     let mut scene = Scene::new();
     scene.take(0, "a", 1000);
     scene.apply(1000);
@@ -151,7 +151,7 @@ fn a_miss_is_healed_at_once_and_tried_again() {
 }
 
 #[test]
-fn a_busy_lock_does_not_attract_all_faults() {
+fn after_hitting_a_busy_lock_the_next_fault_waits_for_a_rarely_held_lock() {
     let mut scene = Scene::new();
     scene.take(0, "rare", 100);
     scene.release("rare", 100);
@@ -183,7 +183,7 @@ fn paused_holder_resumes_within_its_successors_hold() {
 
 /// The bug: a fault missed a brief lock, and counted as a hit because its victim was the leader.
 #[test]
-fn leaders_lock_does_not_turn_a_miss_into_a_hit() {
+fn a_fault_that_misses_its_lock_is_no_hit_even_if_the_victim_holds_another_lock() {
     let mut scene = Scene::new();
     scene.take(0, "leader", 900);
     scene.take(0, "a", 1000);
@@ -208,7 +208,7 @@ fn restarted_instance_does_not_hold_its_predecessors_lock() {
 }
 
 #[test]
-fn only_a_fault_that_has_never_succeeded_outlasts_the_fault_phase() {
+fn a_fault_stays_pending_after_the_fault_phase_only_if_it_never_hit_a_holder() {
     let mut scene = Scene::new();
     scene.take(0, "a", 60_000);
     scene.apply(60_000);

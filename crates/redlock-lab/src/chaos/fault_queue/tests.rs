@@ -15,7 +15,7 @@ fn seconds(seconds: u64) -> Duration {
 
 /// The bug: with a slow `docker start`, a rolling restart had all nodes down at once.
 #[test]
-fn a_fault_waits_for_a_late_healing() {
+fn a_fault_is_postponed_while_the_previous_one_is_overdue_to_heal() {
     let mut queue = queue("nodes = 'next'\nevery = '2s'\nfor = '1s'");
     let first = queue.start_due_faults(seconds(1));
     assert_eq!(first.len(), 1);

@@ -4,7 +4,7 @@ use super::*;
 /// The first holder reads and is paused. The second holder reads. The first holder resumes and
 /// writes, the second one writes, and the first one writes again.
 #[test]
-fn only_a_stamp_with_the_read_prevents_a_lost_update() {
+fn a_lost_update_is_prevented_only_if_reads_store_the_fencing_token() {
     for (stamping, expected) in [
         (Stamping::OnRead, [Refused, Applied, Refused]),
         (Stamping::OnWrite, [Applied, LostUpdate, Refused]),

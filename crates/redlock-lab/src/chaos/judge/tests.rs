@@ -79,8 +79,8 @@ fn acquire(log: &mut RunLog, client: usize, [asked, from, deadline]: [u64; 3], f
 }
 
 #[test]
-fn holders_are_limited_to_one_per_slot() {
-    // Since when each client has which slot.
+fn a_shared_semaphore_slot_or_more_holders_than_permits_is_a_violation() {
+    // Each hold is one client's acquisition time and slot.
     let judged = |holds: &[(u64, usize)], slots| {
         let mut log = run(holds.len());
         for (client, (from, slot)) in holds.iter().enumerate() {
@@ -149,7 +149,7 @@ fn wrong(log: &RunLog) -> Vec<String> {
 }
 
 #[test]
-fn only_a_broken_assumption_excuses_an_overlap() {
+fn overlapping_holds_are_excused_only_after_clock_drift_beyond_the_bound() {
     let ahead = Nemesis::ClockStep {
         step: ClockStep::Forward(Duration::from_secs(40)),
     };
@@ -190,7 +190,7 @@ fn only_a_broken_assumption_excuses_an_overlap() {
 }
 
 #[test]
-fn a_client_that_reaches_a_quorum_must_make_progress() {
+fn a_long_wait_for_a_free_lock_fails_the_run_unless_client_or_majority_is_paused() {
     let waits = |hits: &[(FaultAction, u64, u64)]| {
         let mut log = run(2);
         for (act, from, healed) in hits {
@@ -229,7 +229,7 @@ fn a_client_that_reaches_a_quorum_must_make_progress() {
 
 /// The bug: a client got no processor across its deadline, and the lock was blamed.
 #[test]
-fn loss_is_not_late_if_the_holder_did_not_run() {
+fn a_late_loss_report_is_no_violation_if_the_holder_got_no_cpu_time() {
     let why = "expired".into();
     for end in [EventKind::Lost { why }, EventKind::Released] {
         let mut log = run(1);
@@ -253,8 +253,8 @@ fn violation_during_startup_is_timed_from_the_start_of_the_run() {
 }
 
 #[test]
-fn losses_must_be_timely_and_final() {
-    let told = |ms: u64, paused: Option<(u64, u64)>| {
+fn a_late_loss_report_or_a_renewal_after_expiry_fails_the_run() {
+    let failure_count = |ms: u64, paused: Option<(u64, u64)>| {
         let mut log = run(1);
         acquire(&mut log, 0, [0, 10, 3_000], 1);
         say(&mut log, 0, 3_010, EventKind::Over);
@@ -271,10 +271,10 @@ fn losses_must_be_timely_and_final() {
         }
         wrong(&log).len()
     };
-    assert_eq!(told(3_900, None), 0);
-    assert_eq!(told(4_100, None), 1);
-    assert_eq!(told(8_100, Some((1_000, 8_000))), 0);
-    assert_eq!(told(9_100, Some((1_000, 8_000))), 1);
+    assert_eq!(failure_count(3_900, None), 0);
+    assert_eq!(failure_count(4_100, None), 1);
+    assert_eq!(failure_count(8_100, Some((1_000, 8_000))), 0);
+    assert_eq!(failure_count(9_100, Some((1_000, 8_000))), 1);
 
     let mut log = run(1);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
@@ -314,8 +314,8 @@ fn an_acquisition_during_another_clients_renewed_lease_is_an_overlap() {
     );
 }
 
-/// The bug: the next life took the place of one that was killed before it was ready, and its key
-/// seemed to be left behind.
+/// The bug: a client process was killed before it was ready, and the next process replaced its
+/// entry. The killed process's key then seemed to be leaked.
 #[test]
 fn every_killed_client_process_is_recorded_even_before_it_is_ready() {
     let mut log = run(1);
@@ -332,7 +332,7 @@ fn every_killed_client_process_is_recorded_even_before_it_is_ready() {
 }
 
 #[test]
-fn a_dead_clients_lock_counts_as_unavailable() {
+fn waiting_for_a_killed_clients_lock_is_reported_as_an_availability_gap() {
     let mut log = run(2);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
     log.handle_kill(0, 1, at(1_000));
@@ -348,14 +348,14 @@ fn a_dead_clients_lock_counts_as_unavailable() {
     assert_eq!(judgement.availability.gaps, [gap(1_000, 3_000)]);
     assert!((judgement.availability.share - (1.0 - 2.0 / 60.0)).abs() < 1e-9);
 
-    // A paused client wants nothing.
+    // A paused client does not count as waiting.
     hit(&mut log, pause(1), 1_500, 2_500);
     let gaps = judged(&log).availability.gaps;
     assert_eq!(gaps, [gap(1_000, 1_500), gap(2_500, 3_000)]);
 }
 
 #[test]
-fn outcomes_of_late_writes_are_counted() {
+fn a_write_after_expiry_is_tallied_as_late_if_accepted_and_as_stale_if_refused() {
     let mut log = run(2);
     acquire(&mut log, 0, [0, 10, 3_000], 1);
     say(&mut log, 0, 3_500, EventKind::Write);
@@ -390,7 +390,7 @@ fn a_store_that_stamps_only_writes_loses_an_update() {
 }
 
 #[test]
-fn faults_that_piled_up_have_not_been_tested() {
+fn a_fault_that_missed_most_of_its_repetitions_is_reported_as_untested() {
     let fault = "[[fault]]\nnemesis = 'pause'\nevery = '9s'\nfor = '1s'";
     let scenario = Scenario::of_text(&format!("about = 'x'\nduration = '60s'\n{fault}"));
     let origin = |repetition| FaultOrigin::Scheduled {
@@ -400,12 +400,12 @@ fn faults_that_piled_up_have_not_been_tested() {
     let mut log = run(1);
     hit(&mut log, node(0, Nemesis::Pause), 1_000, 59_000);
     log.faults[0].origin = origin(0);
-    for (repetition, is_told) in [(1, false), (2, true)] {
+    for (repetition, is_reported) in [(1, false), (2, true)] {
         log.overdue_faults.push(origin(repetition));
         let untested = judge_run(&log, &promise(), &scenario).untested;
         assert_eq!(
             untested.concat().contains("missed most of its repetitions"),
-            is_told
+            is_reported
         );
     }
 }
@@ -455,9 +455,9 @@ const TWO_CLIENTS: &str =
     "clients = 2\n[[fault]]\nnemesis = \"pause-client\"\nclients = \"minority\"\nfor = \"1s\"\n";
 const RANDOM: &str = "[random]\nevery = \"1s\"\n[[random.fault]]\nnemesis = \"restart\"\n";
 
-/// What else may be untested is in the tests of the tool.
+/// The tests of the CLI cover the other reasons for reporting something as untested.
 #[test]
-fn a_run_is_clean_only_when_each_named_fault_was_played() {
+fn a_run_is_clean_only_if_every_fault_of_its_scenario_was_injected() {
     let scheduled = |repetition| FaultOrigin::Scheduled {
         fault: 0,
         repetition,
@@ -519,7 +519,7 @@ fn consecutive_failed_acquisitions_are_reported_as_one_starvation() {
 /// The bug: two volatile nodes were rightly in quarantine after a kill, and the lock counted as
 /// stuck.
 #[test]
-fn quarantine_of_killed_volatile_nodes_is_not_stuck() {
+fn waiting_out_the_quarantine_of_killed_volatile_nodes_is_no_progress_violation() {
     let mut log = run(1);
     for victim in [0, 1] {
         hit(
@@ -537,7 +537,7 @@ fn quarantine_of_killed_volatile_nodes_is_not_stuck() {
 }
 
 #[test]
-fn flush_is_excused_only_beyond_the_promise_of_the_restart_guard() {
+fn flushall_excuses_violations_only_in_scenarios_the_restart_guard_cannot_cover() {
     for (rest, is_excused) in [
         ("", false),
         ("dangerous_no_restart_guard = true", false),

@@ -26,7 +26,7 @@ fn excluding_a_fault_leaves_the_rest_of_the_plan_unchanged() {
 }
 
 #[test]
-fn random_faults_leave_a_majority_and_are_many() {
+fn a_random_plan_has_at_least_30_faults_and_never_affects_a_majority_at_once() {
     let scenario = Scenario::load("random", &Overrides::default()).unwrap();
     for seed in 0..200 {
         let plan = plan_faults(&scenario, QUARANTINE, seed);

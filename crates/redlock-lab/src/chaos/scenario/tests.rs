@@ -133,7 +133,7 @@ fn scenario_errors_have_a_cause_and_a_location() {
         let text = format!("about = \"x\"\nduration = \"10s\"\n{text}");
         let mistakes = parse_scenario("test", "t.toml", &text, &Overrides::default()).unwrap_err();
         assert_eq!(mistakes.len(), 1, "{text}: {mistakes:#?}");
-        let told = mistakes[0].to_string();
-        assert!(told.contains(expected), "{text}: {told}");
+        let message = mistakes[0].to_string();
+        assert!(message.contains(expected), "{text}: {message}");
     }
 }

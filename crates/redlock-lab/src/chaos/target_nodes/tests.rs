@@ -1,8 +1,8 @@
 use super::*;
 
-/// The bug: "node 1" stood where all tables have its name.
+/// The bug: an error said "node 1", while all tables show the node's name.
 #[test]
-fn errors_call_a_node_by_its_name() {
+fn a_node_index_in_an_error_is_replaced_with_the_node_name() {
     let text = "about = \"x\"\nduration = \"2s\"\n";
     let urls = ["redis://10.0.0.1", "redis://10.0.0.2:7000"]
         .map(str::to_owned)

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn leases_last_from_the_shortest_ttl_to_that_of_the_settings() {
+fn a_random_ttl_lies_between_the_shortest_and_the_longest_ttl() {
     let mut rng = Random::new(1);
     let longest = Duration::from_secs(20);
     for _ in 0..1000 {

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Sections one after the other, each of which has found this number.
+/// Consecutive critical sections. `read` has the counter value that each of them read.
 fn counted(read: &[u64], growth: u64) -> CounterHistory {
     let raises = (0..).zip(read).map(|(at, read)| Increment {
         acquired_at: at,
@@ -11,7 +11,7 @@ fn counted(read: &[u64], growth: u64) -> CounterHistory {
 }
 
 #[test]
-fn counter_errors_are_detected() {
+fn lost_increments_extra_increments_and_stale_reads_are_reported_as_anomalies() {
     let table: [(&[u64], u64, &[&str]); 5] = [
         (&[0, 1, 2], 3, &[]),
         (

@@ -41,7 +41,7 @@ fn host_network_container_uses_loopback_and_others_need_their_own_address() {
 
 /// The bug: a password with a space was truncated or ignored.
 #[test]
-fn arguments_keep_their_spaces() {
+fn splitting_a_container_command_keeps_spaces_within_arguments() {
     let table = [
         (
             "redis-server\n--requirepass\ntwo words",

@@ -86,7 +86,7 @@ fn leaked_guard_prolongs_the_recovery_period_and_is_a_stall() {
     let mut scene = Scene::new();
     scene.work(0..46_000);
     scene.keep(46_000..60_000);
-    // The release at shutdown must not make the stall its own precedent.
+    // The release at shutdown must not turn the stall into a normal hold that excuses itself.
     scene.send(0, 61_000, "DEL a");
     assert!(!scene.is_decided(55_000));
     assert!(scene.is_decided(56_000));
@@ -120,7 +120,7 @@ fn worker_that_dies_after_three_locks_is_reported() {
 /// The bug: the workers died, a kill revived them, and they died again. The first death counted as
 /// a normal idle period, which excused the second.
 #[test]
-fn idle_period_that_a_restart_ended_is_no_precedent() {
+fn idle_period_ended_by_a_restart_does_not_excuse_a_later_stall() {
     let mut scene = Scene::new();
     scene.work(0..5_000);
     for client in [1, 2] {
@@ -134,7 +134,7 @@ fn idle_period_that_a_restart_ended_is_no_precedent() {
 
 /// The bug: the migrations of several processes added up to steady use.
 #[test]
-fn migration_at_each_start_is_no_stall() {
+fn service_that_locks_only_at_startup_is_not_reported_as_stalled() {
     let mut scene = Scene::new();
     for time in [0, 4_000, 8_000] {
         scene.work(time..time + 1_000);
@@ -184,7 +184,7 @@ fn job_that_runs_in_rare_bursts_is_no_stall() {
 }
 
 #[test]
-fn long_hold_with_a_precedent_is_no_stall() {
+fn long_hold_is_no_stall_if_an_earlier_hold_lasted_as_long() {
     let mut scene = Scene::new();
     scene.work(0..5_000);
     scene.keep(5_000..20_000);
@@ -194,7 +194,7 @@ fn long_hold_with_a_precedent_is_no_stall() {
 }
 
 #[test]
-fn deadlock_needs_a_cycle_and_a_time_without_faults() {
+fn deadlock_is_reported_only_for_a_wait_cycle_while_no_fault_is_active() {
     for (start, awaited, expected) in [
         (45_000, "a", &[StallKind::Deadlock][..]),
         (45_000, "b", &[]),

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn periods_accumulate_in_columns() {
+fn a_period_adds_to_each_column_the_fraction_that_it_covers() {
     let scale = TimeAxis::new(0, 64);
     let mut columns = vec![0.0; 8];
     for (from, until) in [(12, 32), (62, 900), (40, 40)] {

@@ -398,9 +398,9 @@ impl Timeline<'_> {
         }
         for (level, path) in paths.iter().enumerate().skip(1) {
             if !path.is_empty() {
-                let look =
+                let line_style =
                     format!("class=\"columns {class} l{level}\" stroke-width=\"{height:.1}\"");
-                let line = format!("{look} {place} d=\"{path}\"");
+                let line = format!("{line_style} {place} d=\"{path}\"");
                 self.picture.add("path", line, "");
             }
         }

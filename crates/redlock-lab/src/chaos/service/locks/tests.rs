@@ -48,14 +48,14 @@ fn a_hold_needs_a_quorum_and_ends_with_its_release_or_expiry() {
 }
 
 #[test]
-fn the_lock_of_another_client_keeps_instances_out() {
+fn no_hold_is_recorded_while_a_client_outside_the_service_has_the_lock() {
     let found = holds(&[(ALL, None, 10, TAKE), (ALL, Some(0), 20, TAKE)]);
     assert_eq!(found, [""; 0]);
 }
 
 /// A container has acquired the lock before the run.
 #[test]
-fn a_renewal_reveals_the_true_holder() {
+fn a_renewal_by_another_instance_attributes_the_lock_to_that_instance() {
     let found = holds(&[
         (ALL, Some(0), 10, TAKE),
         (ALL, Some(1), 20, "PEXPIRE a 100"),
