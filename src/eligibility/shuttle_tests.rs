@@ -26,7 +26,7 @@ fn reading(at: Moment, clock: u64) -> ClockReading {
 /// Only the first reading after a jump reveals it. The grant that comes with the second reading
 /// must not count before leases can see the jump, both in the snapshot and by its version.
 #[test]
-fn a_grant_respects_a_jump_found_by_a_concurrent_reading() {
+fn concurrent_readings_after_a_clock_jump_both_see_the_jump_and_delay_grants() {
     explore(|| {
         let builder = RedlockBuilder::default().nodes(["redis://a"]);
         let settings = eligibility_settings(&builder.settings().unwrap());

@@ -2,7 +2,7 @@ use super::*;
 use crate::protocol::QuorumSize;
 use crate::types::QuarantineCause;
 
-/// `docs/messages.md` has each of them, as it is printed.
+/// `docs/messages.md` lists each error as it is printed.
 #[test]
 fn every_error_is_in_the_table_of_messages() {
     let votes = || {

@@ -191,7 +191,7 @@ fn planted_lost_notification_is_detected() {
 /// own, and kept sleeping. The later one ends here when the lock is released, and in the library
 /// when its attempt is refused.
 #[test]
-fn a_shutdown_ends_all_waits() {
+fn no_waiter_hangs_after_a_shutdown_followed_by_a_release() {
     explore(|| {
         with_client(|coordinator, clock| {
             let place = Place::new(coordinator, clock);

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn urls_are_parsed() {
+fn a_url_is_parsed_into_node_name_address_and_percent_decoded_credentials() {
     let url = |text| NodeUrl::parse(1, text).unwrap();
     assert_eq!(&*url("redis://Example.org").name, "example.org:6379");
     assert_eq!(&*url("redis://10.0.0.1:7001/2").name, "10.0.0.1:7001/2");

@@ -14,7 +14,7 @@ fn toml(text: impl AsRef<str>) -> RedlockBuilder {
     builder
 }
 
-/// After three nodes.
+/// Parses `text` after a line that lists three nodes.
 fn toml_of(text: &str) -> RedlockBuilder {
     toml(format!("{NODES}{text}"))
 }
@@ -89,7 +89,7 @@ fn each_line_of_the_example_file_is_the_default() {
     for setting in Setting::all() {
         let name = setting.name();
         let [example, default] = [setting.example(), setting.default_text()];
-        // Their defaults are no values that a file could give.
+        // The defaults of these settings cannot be written in a file.
         if default.starts_with("none") || ["owner", "next_quorum"].contains(&name) {
             continue;
         }
@@ -199,7 +199,7 @@ fn follow_on_errors_are_suppressed() {
 }
 
 #[test]
-fn a_node_on_both_lists_is_one_node() {
+fn a_node_in_both_nodes_and_next_nodes_is_counted_once() {
     let text = "nodes = [\"redis://a\", \"redis://b\", \"redis://:own@c\"]\nquorum = 3\n\
                 next_nodes = [\"redis://d\", \"redis://c\", \"redis://e\", \"redis://f\"]\n";
     let settings = toml(text).settings().unwrap();
@@ -255,7 +255,7 @@ fn passwords_come_from_files_and_the_environment() {
     let typed = builder().of_environment(["REDLOCK_PASSWORD=typed"]);
     let settings = typed.settings().unwrap();
     assert_eq!(settings.shown("password"), ["***", "REDLOCK_PASSWORD"]);
-    // Another one counts.
+    // The variable overrides the password file.
     assert_eq!(settings.shown("password_file"), ["", ""]);
     // PATH is certainly set, whatever its value.
     let settings = builder()
@@ -268,7 +268,7 @@ fn passwords_come_from_files_and_the_environment() {
     assert_eq!(settings.first_password(), "typed");
 }
 
-/// The messages for an invalid port, for `retry.delay`, and for an invalid password.
+/// Typical mistakes in environment variables and TOML files.
 #[test]
 fn extra_separators_are_ignored_and_stray_quotes_or_misplaced_keys_are_reported() {
     for nodes in [
@@ -296,7 +296,7 @@ fn extra_separators_are_ignored_and_stray_quotes_or_misplaced_keys_are_reported(
     assert_eq!(added[0], message);
 }
 
-/// While the nodes change. The bug: both lists were counted together.
+/// The bug: during a change of the node list, the nodes of both lists were counted together.
 #[test]
 fn a_next_node_list_of_even_length_gets_a_warning() {
     for (next, warnings) in [("'redis://d'", 0), ("'redis://d', 'redis://e'", 1)] {
@@ -308,7 +308,7 @@ fn a_next_node_list_of_even_length_gets_a_warning() {
 }
 
 #[test]
-fn the_warning_about_lost_writes_counts_the_nodes_against_the_quorum() {
+fn the_lost_writes_warning_names_the_nodes_and_says_whether_exclusion_still_holds() {
     let file = |common: &str, own: bool| {
         let first = format!("{{ url = 'redis://a', dangerous_allow_lost_writes = {own} }}");
         format!("nodes = [{first}, 'redis://b', 'redis://c']\n{common}\n")

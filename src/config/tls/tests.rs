@@ -20,7 +20,7 @@ q8/A5XfUzky3yYfU0b6DByVJLFoCYVJssAJ17VKOZMDOfEfLXzfYVugC
 -----END PRIVATE KEY-----
 ";
 
-/// The bug: "not the key of the certificate", which it is.
+/// The bug: the error said "not the key of the certificate", although the key matched.
 #[test]
 fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
     let directory = tempfile::tempdir().unwrap();
@@ -48,7 +48,7 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
 }
 
 #[test]
-fn applications_crypto_provider_is_used() {
+fn the_process_default_crypto_provider_is_used_if_one_is_installed() {
     // All tests of this process then share it.
     CryptoProvider::clone(&crypto_provider())
         .install_default()

@@ -14,10 +14,10 @@ use crate::verification::support::WrongClock;
 const TTL: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Each of several attempts sees the gain, and it counts once. New locks wait for as long as a
-/// lease of another client may outlast its keys. The bug: the clock of the client was put forward
-/// once for each attempt that shared a reading. Leases ended early, and so did the quarantine of a
-/// node that had forgotten locks.
+/// Several attempts see that the nodes' clocks have jumped ahead, and the jump is applied once. New
+/// locks wait for as long as a lease of another client may outlast its keys. The bug: the clock of
+/// the client was put forward once for each attempt that shared a reading. Leases ended early, and
+/// so did the quarantine of a node that had forgotten locks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_locks_stay_valid_and_new_locks_succeed_after_a_short_clock_pause() {
     let cluster = LocalCluster::start(3).unwrap();

@@ -177,15 +177,15 @@ async fn a_client_with_a_lagging_clock_raises_its_fencing_token_only_once() {
         assert!(token > last);
         last = token;
     }
-    // Each of the six locks reads the floor. Once the score and the floor are read for another
-    // token, which is raised.
+    // Each of the six locks reads the floor. One lock also reads the score and the floor, to pick a
+    // second and higher token.
     let reads = command_counts(&cluster, 0)["zscore"];
     assert!(reads <= 6 + 3, "{reads} reads on one node");
     assert!(last < first + SECOND, "no faster than they must");
 }
 
 #[tokio::test]
-async fn a_clock_that_is_far_off_is_refused() {
+async fn locking_fails_with_clock_skew_if_the_client_clock_is_over_a_minute_off() {
     let cluster = LocalCluster::start(3).unwrap();
     for ahead in [61, -61] {
         let redlock = connect(&cluster, ahead).await;
@@ -292,7 +292,7 @@ async fn the_repair_that_an_error_names_works_on_a_redis_cluster() {
 
 /// The floors are above the clocks, as after all clocks have gone back.
 #[tokio::test]
-async fn a_client_that_has_seen_a_floor_exceeds_it_at_once() {
+async fn a_client_that_has_seen_the_score_floor_gets_a_higher_token_in_one_round() {
     let cluster = LocalCluster::start(3).unwrap();
     let floor = SystemEnv.wall_micros() + 60 * 60 * SECOND;
     (0..3).for_each(|node| set_score(&cluster, node, "redlock-quorum:floor", floor));
@@ -375,7 +375,7 @@ async fn a_wrong_time_shared_by_client_and_node_removes_no_score() {
 
 /// The bug: one node that agreed with the client was enough to remove tokens.
 #[tokio::test]
-async fn old_scores_are_removed_once_a_quorum_is_seen() {
+async fn old_scores_are_removed_only_once_a_quorum_of_nodes_is_reachable() {
     const RETENTION: u64 = 2 * 60 * 60;
     let cluster = LocalCluster::start(3).unwrap();
     let oldest = SystemEnv.wall_micros() - RETENTION * SECOND;
@@ -441,8 +441,8 @@ async fn a_removed_token_is_exceeded_after_all_clocks_have_gone_back() {
     }
 }
 
-/// Removal catches up with the tokens that become old. If it rests for ten seconds then, the names
-/// of this time are left.
+/// Garbage collection catches up with the ageing scores. If it then paused for ten seconds, the
+/// scores that became old during the pause would remain.
 #[tokio::test(start_paused = true)]
 async fn most_scores_of_single_use_names_are_removed_after_the_retention() {
     const NAMES: usize = 1000;

@@ -48,7 +48,7 @@ fn restored(lease: Arc<SharedLease>, sent_at: Moment) {
 /// The bug: an answer that waited for the lock of the lease was handled with the time from before.
 /// A lease that its holder had seen end was valid again.
 #[test]
-fn a_lease_that_is_over_is_never_valid_again() {
+fn a_late_renewal_reply_does_not_revive_an_expired_lease() {
     explore(|| expire_beside(renewed));
 }
 

@@ -3,7 +3,7 @@ use crate::clock::SystemEnv;
 use crate::lease::shared_lease::tests::{unconnected, won};
 
 #[test]
-fn a_foreign_key_denies_only_its_own_lease() {
+fn a_denied_key_in_a_renewal_batch_denies_only_the_lease_that_it_belongs_to() {
     let mut answers = [KeyReply::Yes; 6];
     answers[3] = KeyReply::No;
     let votes = votes_per_lease([1, 2, 2, 1].into_iter(), &answers);

@@ -1,4 +1,4 @@
-//! When which lease is checked.
+//! Tests of the timer queue that schedules the checks of leases.
 
 use super::*;
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ fn at(nanos: u64) -> Moment {
 }
 
 #[test]
-fn many_items_at_one_moment_are_all_kept() {
+fn timers_with_the_same_deadline_are_all_kept_and_taken_in_order() {
     let mut timers = BTreeMap::new();
     for number in 0..5 {
         timers.insert((at(7), number), number);

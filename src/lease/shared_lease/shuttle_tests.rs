@@ -10,7 +10,7 @@ use crate::verification::shuttle_harness::{explore, with_client};
 
 pub(in crate::lease) const NODE: NodeId = NodeId(0);
 
-/// A lock that the only node has granted, and that is kept.
+/// A lease that the only node has granted, registered for automatic renewal.
 pub(in crate::lease) fn hold(
     coordinator: &Arc<Coordinator>,
 ) -> Result<Arc<SharedLease>, LockError> {

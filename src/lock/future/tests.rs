@@ -5,7 +5,7 @@ use tokio::time::{sleep, timeout};
 use crate::testing::InProcessCluster;
 use crate::{Error, Guard, Lock, LockError, LockState, Loss, Redlock, SettingsError};
 
-/// Of a lock that is given up in the tests.
+/// How long the tests wait for a lock before they give up.
 const WAIT: Duration = Duration::from_secs(2);
 
 async fn connect() -> (InProcessCluster, Redlock) {
@@ -104,7 +104,7 @@ async fn try_returns_none_only_for_contention() {
 /// The bug: three hosts began a job in the same moment, each got one node, and the job ran on none
 /// of them.
 #[tokio::test(start_paused = true)]
-async fn colliding_attempts_are_retried() {
+async fn a_try_retries_a_split_vote_and_reports_contention_if_the_split_persists() {
     let (cluster, redlock) = connect().await;
     // No quorum has the key.
     let collide = |key: &str, lasts: &[&str]| {
@@ -117,7 +117,7 @@ async fn colliding_attempts_are_retried() {
     collide("job", &["PX", "20"]);
     assert!(redlock.try_lock("job").await.unwrap().is_some());
 
-    // Keys that stay are no holder either, and say so in time.
+    // If the split vote persists, the try fails promptly with a contention error.
     collide("stale", &[]);
     let refused = timeout(WAIT, redlock.try_lock("stale")).await.unwrap();
     assert!(refused.unwrap_err().is_contended());

@@ -3,7 +3,7 @@ use crate::protocol::{Quorum, QuorumSize};
 use crate::types::{Token, format_leader_label};
 
 #[test]
-fn a_quorum_of_one_token_names_the_leader() {
+fn a_leader_is_reported_only_if_a_quorum_stores_the_same_leader_token() {
     let value = |label: &str, random| LockValue::new(Token::new(label, random).as_bytes());
     let (a, b) = (
         value(&format_leader_label(7, 1500, "a"), 1),
@@ -52,7 +52,7 @@ fn a_quorum_of_one_token_names_the_leader() {
 }
 
 #[test]
-fn the_text_of_a_leader_cannot_forge_lines() {
+fn a_newline_in_the_leader_value_is_escaped_when_displayed() {
     let (value, since) = ("a\nb".to_owned(), SystemTime::UNIX_EPOCH);
     let leader = Leader {
         value,

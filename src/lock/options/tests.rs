@@ -8,7 +8,7 @@ use crate::{LockError, Redlock};
 /// The bug: in a process that was forked after `connect`, `lock` hung forever, because none of the
 /// client's tasks is there.
 #[tokio::test(start_paused = true)]
-async fn a_client_of_another_process_is_refused() {
+async fn lock_and_inspect_fail_on_a_client_inherited_through_a_fork() {
     let nodes = ["redis://a", "redis://b", "redis://c"];
     let mut settings = Redlock::builder().nodes(nodes).settings().unwrap();
     settings.pid = std::process::id() + 1;

@@ -92,11 +92,11 @@ fn waiters_are_deduplicated_and_sorted_by_longest_wait() {
             .into(),
     )
     .waiters();
-    let told: Vec<_> = waiters
+    let reported: Vec<_> = waiters
         .iter()
         .map(|waiter| (waiter.owner().unwrap(), waiter.waited().as_millis()))
         .collect();
-    assert_eq!(told, [("x", 9), ("y", 7)]);
+    assert_eq!(reported, [("x", 9), ("y", 7)]);
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn a_score_is_removed_only_if_old_by_both_client_and_node_clock() {
     let server = Server::start();
     let now = SystemEnv.wall_micros();
     let oldest = now - RETENTION;
-    // Old by the node's clock only, and then by the client's.
+    // The first score is old only by the node's clock, the second only by the client's.
     for (client, score) in [
         (now - 50 * SECOND, oldest - 20 * SECOND),
         (now + 50 * SECOND, oldest + 20 * SECOND),

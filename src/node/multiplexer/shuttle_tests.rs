@@ -12,21 +12,21 @@ use crate::node::lock_multiplexer::Multiplexer;
 use crate::node::lock_multiplexer::tests::wired;
 use crate::verification::shuttle_harness::{ALL_WAIT, explore, finds};
 
-/// A wire, and its peer.
+/// A multiplexer and its peer.
 fn connected() -> (Multiplexer, DuplexStream) {
     let (mux, driver, peer) = wired(Arc::default());
     drop(future::spawn(driver));
     (mux, peer)
 }
 
-/// A wire whose peer answers all commands of [`call`].
+/// A multiplexer whose peer answers all commands of [`call`].
 fn answered() -> Multiplexer {
     let (mux, peer) = connected();
     drop(future::spawn(answer(peer, usize::MAX)));
     mux
 }
 
-/// Sends a command of which the peer makes the reply `number`.
+/// Sends a command to which the peer replies with `number`.
 async fn call(mux: Multiplexer, number: u8) -> RedisResult<Value> {
     mux.request(&echo(&number.to_string())).await
 }

@@ -66,7 +66,7 @@ fn an_unanswered_set_is_remembered_until_a_ttl_after_the_reconnect() {
 }
 
 #[test]
-fn pending_releases_are_bounded() {
+fn a_full_backlog_drops_its_oldest_release() {
     let mut backlog = Backlog::default();
     for i in 0..=RELEASES_MAX as u64 {
         backlog.push(0, release(SetStatus::Answered, at(10 + i)), at(0));

@@ -175,7 +175,7 @@ fn malformed_info_sentinels_and_outdated_servers_are_rejected() {
 }
 
 #[test]
-fn servers_with_torn_messages_are_recognized() {
+fn only_affected_valkey_9_versions_are_flagged_as_corrupting_pubsub_messages() {
     for (server, tears) in [
         ("valkey_version:9.0.0-rc1", true),
         ("valkey_version:9.0.5", true),
@@ -191,7 +191,7 @@ fn servers_with_torn_messages_are_recognized() {
 }
 
 #[test]
-fn redict_votes_under_its_own_name() {
+fn a_redict_server_may_vote_and_is_identified_as_redict() {
     let redict = facts(
         "redis_version:7.0.15\nredis_mode",
         "redict_version:7.3.6\nredict_mode",

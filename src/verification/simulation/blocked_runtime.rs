@@ -85,16 +85,16 @@ struct BlockableClient {
 
 impl BlockableClient {
     async fn start(fleet: &Fleet, builder: RedlockBuilder, sockets: Sockets) -> Self {
-        let ambient = fleet.new_env(0);
+        let client_env = fleet.new_env(0);
         let settings = builder.settings_or_first_error().unwrap();
         let redlock = settings
-            .connect_via(Arc::<ClientEnv>::clone(&ambient), &sockets)
+            .connect_via(Arc::<ClientEnv>::clone(&client_env), &sockets)
             .await;
         redlock.ready(READY_TIMEOUT).await.unwrap();
         sleep(SECOND).await;
         Self {
             redlock,
-            env: ambient,
+            env: client_env,
             sockets,
         }
     }

@@ -101,7 +101,7 @@ async fn a_leader_whose_runtime_is_blocked_ceases_to_lead_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn errors_are_returned_at_the_start_or_through_the_watch() {
+async fn an_invalid_ttl_fails_spawn_and_a_timeout_is_reported_to_subscribers() {
     let fleet = Fleet::new();
     let redlock = fleet.connect(0).await;
     let _leader = campaign(&redlock).await;
@@ -128,7 +128,7 @@ async fn connect_distant(fleet: &Fleet) -> Redlock {
 
 /// The bug: reading the term and acquiring shared one `node_timeout`, so no attempt succeeded.
 #[tokio::test(start_paused = true)]
-async fn distant_candidate_is_elected() {
+async fn a_candidate_is_elected_although_two_round_trips_exceed_the_node_timeout() {
     let fleet = Fleet::new();
     let redlock = connect_distant(&fleet).await;
     let election = redlock.election("mails").unwrap().max_wait(SECOND);

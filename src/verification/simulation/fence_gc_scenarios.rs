@@ -40,7 +40,7 @@ fn max_stored_fencing_tokens(fleet: &Fleet) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_clients_remove_the_tokens_of_one_that_has_gone() {
+async fn idle_clients_remove_the_old_fencing_tokens_of_a_dropped_client() {
     let fleet = Fleet::new();
     let gone = fleet.connect(0).await;
     let mut idle = Vec::new();

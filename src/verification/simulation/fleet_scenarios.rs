@@ -41,10 +41,10 @@ impl Fleet {
             (settings, exact_clock())
         };
         let servers = (0..NODES).map(server).collect();
-        let wires = vec![vec![HEALTHY_ROUTE; NODES]; CLIENTS];
+        let routes = vec![vec![HEALTHY_ROUTE; NODES]; CLIENTS];
         Self {
             time,
-            network: SimulatedNetwork::new(time, servers, NODES, wires, 1),
+            network: SimulatedNetwork::new(time, servers, NODES, routes, 1),
             rate_oracle: Arc::default(),
         }
     }

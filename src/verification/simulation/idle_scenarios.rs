@@ -37,9 +37,9 @@ impl IdleClients {
     fn set_round_trip(&self, round_trip: Duration) {
         for client in 0..CLIENTS {
             for node in 0..NODES {
-                let wire = self.fleet.network.route((client, node));
-                wire.modify(|wire| {
-                    (wire.delay_min, wire.delay_max) = (round_trip / 2, round_trip / 2);
+                let route = self.fleet.network.route((client, node));
+                route.modify(|route| {
+                    (route.delay_min, route.delay_max) = (round_trip / 2, round_trip / 2);
                 });
             }
         }

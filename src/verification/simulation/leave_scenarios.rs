@@ -99,7 +99,7 @@ async fn leave_succeeds_after_its_replies_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leave_never_recreates_a_key() {
+async fn leave_fails_and_recreates_no_key_after_a_quorum_restarts_empty() {
     let (fleet, redlock) = durable_fleet().await;
     let guard = redlock.lock("job").await.unwrap();
     let left = leave_during_outage(&fleet, guard, PERIOD, SECOND * 2, Data::Wiped).await;
@@ -123,7 +123,7 @@ async fn leave_reports_an_outage_that_outlasts_the_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leave_releases_the_lock_if_its_time_passes_during_the_outage() {
+async fn leave_releases_the_lock_if_the_minimum_hold_time_ends_during_an_outage() {
     let (fleet, redlock) = durable_fleet().await;
     let guard = redlock.lock("job").await.unwrap();
     let left = leave_during_outage(&fleet, guard, SECOND, SECOND * 2, Data::Kept).await;

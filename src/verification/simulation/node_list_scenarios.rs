@@ -34,12 +34,12 @@ impl Deployment {
             ..Settings::default()
         };
         let servers = vec![(settings, EXACT_CLOCK); NODES];
-        let wires = vec![vec![HEALTHY_ROUTE; NODES]; OTHER + 1];
+        let routes = vec![vec![HEALTHY_ROUTE; NODES]; OTHER + 1];
         Self(SimulatedNetwork::new(
             TrueTime::start(),
             servers,
             NODES,
-            wires,
+            routes,
             1,
         ))
     }
@@ -48,9 +48,9 @@ impl Deployment {
         let sendings = Arc::new(Watched::new(0));
         let sockets = Sockets::new(&self.0, &Arc::default(), machine, sendings);
         let time = self.0.time();
-        let ambient = ClientEnv::new(time, EXACT_CLOCK, time.now().as_nanos() as u64);
+        let env = ClientEnv::new(time, EXACT_CLOCK, time.now().as_nanos() as u64);
         let settings = builder.max_wait(MINUTE).settings_or_first_error().unwrap();
-        settings.connect_via(ambient, &sockets).await
+        settings.connect_via(env, &sockets).await
     }
 
     /// Runs a short-lived client that must acquire its lock within a minute.
@@ -80,10 +80,10 @@ impl Deployment {
     }
 
     async fn partition_temporarily(&self, machine: usize, node: usize, lasts: Duration) {
-        let wire = self.0.route((machine, node));
-        wire.modify(|state| state.is_open = [false; 2]);
+        let route = self.0.route((machine, node));
+        route.modify(|state| state.is_open = [false; 2]);
         sleep(lasts).await;
-        wire.set(HEALTHY_ROUTE);
+        route.set(HEALTHY_ROUTE);
     }
 }
 
@@ -182,7 +182,7 @@ async fn a_list_in_use_keeps_its_votes_after_a_wipe_despite_a_client_with_a_wron
 /// list connects, so the node treats the longer list as the older one. Regression test: jobs that
 /// used the single node were still refused for eight days after the service had gone.
 #[tokio::test(start_paused = true)]
-async fn a_longer_list_refuses_only_new_clients_and_only_while_it_is_in_use() {
+async fn only_new_single_node_clients_are_refused_and_only_while_a_longer_list_is_in_use() {
     let deployment = Deployment::new();
     let single = deployment.connect(SERVICE, builder_with_nodes(&[0])).await;
     single.lock("any").await.unwrap().finish().await.unwrap();

@@ -36,7 +36,7 @@ fn release(server: &Server, locks: &str) -> String {
 }
 
 #[test]
-fn batched_release_matches_individual_releases() {
+fn batched_release_deletes_only_keys_with_a_matching_token_and_reports_each_result() {
     let server = Server::start();
     server.run_command("MSET a ours b theirs twice second e ours");
     server.run_command("SADD list member");
@@ -114,7 +114,7 @@ fn a_batched_release_runs_the_expected_number_of_redis_commands() {
     let names = (0..BATCH_MAX).map(|i| format!("job-{i}"));
     let names: Vec<_> = names.collect();
     let locks = names.join("=ours ") + "=ours";
-    // Without what this test itself asks for.
+    // The count excludes the test's own `CONFIG` and `EVAL` commands.
     let release_all = || {
         server.run_command("CONFIG RESETSTAT");
         let released = release(&server, &locks);
@@ -128,6 +128,6 @@ fn a_batched_release_runs_the_expected_number_of_redis_commands() {
         server.run_command(format!("SET {name} ours"));
         queue_up(&server, name, "gone");
     }
-    // A waiter that has gone is to be removed for each.
+    // The script has to remove one disconnected waiter from each lock's queue.
     assert_eq!(release_all(), ("1".repeat(BATCH_MAX), 3 + 7 * BATCH_MAX));
 }

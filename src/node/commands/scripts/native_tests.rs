@@ -220,7 +220,7 @@ fn compare_with_lua_on_redis(version: Version, is_native: bool, steps: u32) {
 /// The bug: two readers whose releases went out together notified a writer, and then the reader
 /// behind it.
 #[test]
-fn readers_that_leave_together_notify_one_client() {
+fn readers_released_in_one_batch_notify_only_the_first_waiter() {
     for is_native in [false, true] {
         let mut scene = Scene::new(is_native, "writer reader");
         let readers = format!("9000 '' {X} intent {Y} intent");

@@ -360,7 +360,7 @@ fn a_client_is_notified_when_it_becomes_first_in_a_long_queue() {
 }
 
 #[test]
-fn each_client_learns_whether_others_are_ahead() {
+fn registering_returns_the_number_of_waiters_ahead_while_the_lock_is_held() {
     let server = Server::start();
     let _clients = server.subscribe("a b c");
     let ahead = |client| server.answer(&format!("{client} eager {GRACE}"))[1];

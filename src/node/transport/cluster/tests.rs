@@ -21,7 +21,7 @@ fn parse(has_tls: bool, text: &str, id: &str) -> Result<MasterReport, String> {
 }
 
 #[test]
-fn the_members_and_the_master_of_our_slot_are_read() {
+fn cluster_nodes_reply_is_parsed_into_members_and_the_master_of_the_lock_slot() {
     let server = |id: &str, host: &str, port| Server {
         id: id.into(),
         host: host.into(),

@@ -19,7 +19,7 @@ fn full_listener() -> (Socket, SocketAddr, Vec<std::net::TcpStream>) {
     (listener, address, waiting)
 }
 
-/// The bug: the first address had all the time that there was.
+/// The bug: the first address used up the whole connect timeout.
 #[tokio::test]
 async fn an_address_that_drops_packets_is_not_waited_for() {
     let (_full, silent, _waiting) = full_listener();

@@ -8,7 +8,7 @@ fn packed(args: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn every_name_of_a_command_gets_the_tag() {
+fn keys_channels_and_scan_patterns_in_commands_get_the_hash_tag() {
     const TAGGED: &str = "{redlock-quorum}redlock-quorum:fences";
     let table: [(&[&str], &[&str]); 8] = [
         (
@@ -77,7 +77,7 @@ fn every_name_of_a_command_gets_the_tag() {
 }
 
 #[test]
-fn the_slot_is_that_of_the_tag() {
+fn the_slot_constant_equals_the_cluster_slot_of_the_hash_tag() {
     let crc = TAG
         .trim_matches(['{', '}'])
         .bytes()
@@ -90,7 +90,7 @@ fn the_slot_is_that_of_the_tag() {
 
 /// In pieces of every size, because a reply may arrive in any.
 #[test]
-fn names_come_back_without_the_tag() {
+fn the_hash_tag_is_stripped_from_replies_that_arrive_in_chunks_of_any_size() {
     let replies = b"*3\r\n$19\r\n{redlock-quorum}job\r\n:5\r\n$-1\r\n>3\r\n$7\r\nmessage\r\n$20\r\n\n{redlock-quorum}job\r\n+OK\r\n\
                         $5\r\n$3\r\n\r\r\n=7\r\ntxt:a\r\n\r\n$0\r\n\r\n";
     let expected = b"*3\r\n$3\r\njob\r\n:5\r\n$-1\r\n>3\r\n$7\r\nmessage\r\n$4\r\n\njob\r\n+OK\r\n\

@@ -25,11 +25,11 @@ fn no_error_of_a_login_repeats_a_password() {
             "it has too many clients; raise `maxclients`, or see who keeps so many connections open",
         ),
     ];
-    for (said, told) in table {
+    for (said, expected) in table {
         let reply = redis::parse_redis_value(format!("-{said}\r\n").as_bytes()).unwrap();
         assert_eq!(
             login_failure(reply.extract_error().unwrap_err()).to_string(),
-            told,
+            expected,
             "{said}"
         );
     }
@@ -37,7 +37,7 @@ fn no_error_of_a_login_repeats_a_password() {
 
 /// The bug: the client subscribed on such a connection, and mistook the messages for replies.
 #[tokio::test]
-async fn a_server_that_answers_hello_in_resp2_does_not_speak_resp3() {
+async fn a_resp3_login_fails_if_the_server_answers_hello_in_resp2() {
     let (mut ours, mut server) = tokio::io::duplex(1024);
     let reply = b"*2\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n";
     server.write_all(reply).await.unwrap();

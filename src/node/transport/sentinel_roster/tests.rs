@@ -82,7 +82,7 @@ fn a_sentinel_without_a_run_id_does_not_complete_a_majority_with_discovered_ones
 }
 
 #[test]
-fn sentinel_that_forgot_its_peers_does_not_lower_the_total() {
+fn a_sentinel_that_forgot_its_peers_cannot_choose_the_master_alone() {
     let sentinels = after_round_with("abc", "abc");
     for _ in 0..3 {
         let outcome = sentinels.conclude(vec![reply(SHARED, 'x', "")]);
@@ -108,7 +108,7 @@ fn a_listed_address_discovers_new_sentinels_after_all_are_replaced() {
 }
 
 #[test]
-fn reset_of_a_majority_removes_sentinels_from_the_total() {
+fn the_required_majority_shrinks_after_most_sentinels_are_reset() {
     for (alive, known) in [("abcde", "abcde"), ("abc", "abcdefg")] {
         let sentinels = after_round_with(alive, known);
         assert!(sentinels.conclude(replies("ab", known)).master.is_err());
