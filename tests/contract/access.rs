@@ -17,7 +17,7 @@ use crate::support::{
 };
 use crate::waiting::{queued, waits};
 
-/// The demands of a cluster on its clients.
+/// What a cluster requires of its clients.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Access {
     Open,
@@ -43,7 +43,7 @@ impl Servers {
     }
 }
 
-/// The same demands, with what a client needs to meet them.
+/// An [`Access`] mode, with the certificates that a client needs for it.
 pub(crate) enum Gate {
     Open,
     Guarded {
@@ -259,7 +259,7 @@ async fn every_command_that_the_acl_rule_grants_is_used() {
 /// The bug: a client that had connected while it could not subscribe was never notified by that
 /// node, and waited for up to a second although the lock was free.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscribe_permission_granted_later_is_used() {
+async fn a_pubsub_permission_granted_after_connecting_is_used() {
     let cluster = servers(1);
     for command in ["subscribe", "publish"] {
         set_user(&cluster, &[&format!("-{command}")]);

@@ -48,7 +48,7 @@ async fn all_kinds_of_locks_outlast_synchronous_work_on_the_only_thread() {
 /// The client notices that its node is down, the only thread begins to work, and the node comes back. The bug: the node was
 /// left out for as long as the work lasted.
 #[tokio::test]
-async fn a_node_that_comes_back_during_synchronous_work_renews_the_lock() {
+async fn a_lock_is_renewed_on_a_node_that_comes_back_during_synchronous_work() {
     let cluster = servers(1);
     let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;

@@ -18,8 +18,8 @@ use crate::waiting::{
 /// wait is long enough for the others, even if the machine pauses for a while.
 const DEMANDED_FOR: Duration = Duration::from_secs(6);
 
-/// How often each scene is played. The acceptance test of the lock is `REDLOCK_TEST_ROUNDS=400`, which takes
-/// 15 s.
+/// How often each scenario runs. The acceptance test of the lock is `REDLOCK_TEST_ROUNDS=400`,
+/// which takes 15 s.
 fn rounds() -> u32 {
     std::env::var("REDLOCK_TEST_ROUNDS").map_or(15, |text| text.parse().unwrap())
 }
@@ -35,12 +35,12 @@ async fn hold(cluster: &LocalCluster, redlock: &Redlock) -> Guard {
     guard
 }
 
-/// The head is dropped around the release: before its notification, between notification and attempt, or
-/// during the attempt; in half of the rounds while it is still joining the queue. The bug: the notification
-/// was lost with the attempt, and the next waiter slept on although the lock was free.
-/// `src/queues/queues_schedules_tests.rs` plays the same within one process.
+/// The head is dropped around the release: before its notification, between notification and
+/// attempt, or during the attempt; in half of the rounds while it is still joining the queue. The
+/// bug: the notification was lost with the attempt, and the next waiter slept on although the lock
+/// was free. `src/queues/queues_schedules_tests.rs` tests the same within one process.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_head_passes_its_notification_to_another_process() {
+async fn a_cancelled_first_waiter_passes_its_notification_to_another_client() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
@@ -104,7 +104,7 @@ async fn a_waiter_arriving_as_the_last_one_cancels_is_notified_of_the_release() 
 /// The bug: a head whose own settings could not be met (a TTL shorter than a round trip, or `TooLate`) kept
 /// trying until its `max_wait`, and all other waiters of the lock in the process waited for it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_with_unsatisfiable_options_does_not_block_others() {
+async fn a_first_waiter_with_unsatisfiable_options_does_not_block_others() {
     let cluster = servers(3);
     let patient = builder(&cluster).node_timeout(DEMANDED_FOR / 2);
     let holder = patient.clone().connect().await.unwrap();

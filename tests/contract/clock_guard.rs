@@ -150,7 +150,7 @@ async fn until_both_steps_are_detected(redlock: &Redlock) {
 /// mistook the jump for a pause of its own clock, and acquired the lock at once, unnoticed by the
 /// holder.
 #[tokio::test(flavor = "multi_thread")]
-async fn stepping_all_clocks_invalidates_the_guard_before_another_client_acquires() {
+async fn a_jump_of_all_clocks_invalidates_the_lease_before_another_client_acquires() {
     for down in [None, Some(2)] {
         let cluster = &nodes(3);
         let first = client(cluster).await;
@@ -208,7 +208,7 @@ async fn a_clock_jump_during_a_holders_partition_allows_no_second_holder() {
 /// The bug: clients that came afterwards, as `redlock run` in a crontab, got no lock for twenty seconds and
 /// more.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_is_set_back_costs_no_vote() {
+async fn setting_a_node_clock_back_causes_no_quarantine() {
     let cluster = nodes(3);
     let redlock = client(&cluster).await;
     assert!(gets_the_lock(&redlock).await);
@@ -249,6 +249,6 @@ async fn a_client_that_allows_more_drift_waits_for_the_leases_of_one_that_allows
     });
     assert!(soon_gets_the_lock(&lax).await);
     assert!(!guard.is_valid(), "{:?} are left", guard.remaining());
-    // All but the drift of the holder, and what its clocks have gained.
+    // The wait lasts a TTL, less the holder's drift and the time that the node clocks have gained.
     assert!(began.elapsed() > ttl.mul_f64(0.95), "{:?}", began.elapsed());
 }

@@ -16,7 +16,7 @@ const KEY: &str = "job";
 const KEY_ON_CLUSTERS: &str = "{redlock-quorum}job";
 /// The slot of our keys, which the first master has.
 const SLOT: &str = "2643";
-/// Long enough for a busy machine, because members that miss each other for nothing elect for nothing.
+/// Long enough for a busy machine, where a spurious timeout between members would cause a failover.
 const MEMBER_TIMEOUT: &str = "5000";
 
 /// A cluster with a replica for each master, or more.
@@ -30,7 +30,7 @@ fn cluster(nodes: usize, masters: usize) -> LocalCluster {
 /// A client of the cluster and of two masters, which needs all three nodes. Its leases are short, and so is the
 /// quarantine: 6 s.
 async fn connect(cluster: &LocalCluster, others: &LocalCluster) -> Redlock {
-    // By a replica, because any member leads to the master.
+    // Connects through a replica, because any member leads to the master.
     let urls = [cluster.url(cluster.len() - 1), others.url(0), others.url(1)];
     let builder = leases_of(Duration::from_secs(4)).nodes(urls).quorum(3);
     let redlock = builder.connect().await.unwrap();
@@ -88,7 +88,7 @@ fn migrate(cluster: &LocalCluster, key: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_elected_master_is_followed_and_in_quarantine() {
+async fn after_automatic_failover_the_new_master_is_quarantined_and_then_used() {
     let cluster = cluster(6, 3);
     let others = servers(2);
     let redlock = connect(&cluster, &others).await;
@@ -103,7 +103,7 @@ async fn an_elected_master_is_followed_and_in_quarantine() {
 
 /// A single shard elects nobody, but an operator or a service may promote its replicas.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forced_failover_is_followed_once_a_majority_knows_it() {
+async fn a_force_promoted_master_is_used_only_while_a_majority_of_members_reports_it() {
     let cluster = cluster(3, 1);
     let others = servers(2);
     let redlock = connect(&cluster, &others).await;
@@ -123,7 +123,7 @@ async fn a_forced_failover_is_followed_once_a_majority_knows_it() {
     );
 }
 
-/// Both lead to the master that has our keys. With two votes it could let a second holder in.
+/// Both URLs lead to the master that has our keys. With two votes it could let a second holder in.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_members_of_one_cluster_have_one_vote() {
     let cluster = cluster(3, 3);
@@ -139,8 +139,8 @@ async fn two_members_of_one_cluster_have_one_vote() {
     no_quorum(try_lock(&redlock, KEY).await);
 }
 
-/// Locks that have moved are free where they were if the move is given up, and the process there is the same
-/// as before.
+/// If a migration is aborted, the source master lacks the locks that had already moved, although it
+/// has not restarted.
 #[tokio::test(flavor = "multi_thread")]
 async fn slot_migration_suspends_the_vote_even_if_reverted() {
     let cluster = cluster(3, 3);

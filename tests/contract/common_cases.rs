@@ -23,10 +23,10 @@ cases!(
     a_contended_attempt_leaves_no_key: four two_paused multi writer slot leader;
     an_attempt_without_a_quorum_leaves_no_key: four one_dead multi writer slot;
     keys_of_a_too_late_attempt_do_not_block_the_next_attempt: two_paused multi writer slot leader;
-    a_deleted_key_is_restored_and_a_takeover_is_reported_as_a_loss: multi writer slot leader;
-    a_lease_ends_and_is_not_revived: one multi writer slot leader;
+    a_deleted_key_is_restored_and_overwritten_keys_are_reported_as_a_loss: multi writer slot leader;
+    extend_does_not_revive_an_expired_lease: one multi writer slot leader;
     extending_after_the_keys_are_gone_reports_a_loss: two_paused multi writer slot leader;
-    an_extension_never_shortens: multi writer slot leader;
+    extending_with_a_shorter_ttl_does_not_shorten_the_lease: multi writer slot leader;
     another_owners_key_is_left_alone: multi writer slot leader;
     a_key_of_another_type_is_contention_and_left_alone: multi writer slot leader;
     a_cancelled_wait_ends_at_once: two_paused multi writer slot;
@@ -164,7 +164,7 @@ async fn keys_of_a_too_late_attempt_do_not_block_the_next_attempt(world: World) 
 }
 
 /// A node that has lost the key gets it again. Then another owner takes it on a quorum of nodes.
-async fn a_deleted_key_is_restored_and_a_takeover_is_reported_as_a_loss(world: World) {
+async fn a_deleted_key_is_restored_and_overwritten_keys_are_reported_as_a_loss(world: World) {
     let redlock = world.builder().keep_alive(true).connect().await.unwrap();
     // Longer than a pause of the machine between two renewals.
     let ttl = Duration::from_secs(6);
@@ -193,7 +193,7 @@ async fn is_lost(guard: &Guard) {
 }
 
 /// RedLock.net, aioredlock, redsync with `WithSetNXOnExtend`: an extension revives an expired lock.
-async fn a_lease_ends_and_is_not_revived(world: World) {
+async fn extend_does_not_revive_an_expired_lease(world: World) {
     let ttl = Duration::from_millis(500);
     let guard = world.ours("job").ttl(ttl).lock().await.unwrap();
     assert!(guard.remaining() < ttl);
@@ -228,7 +228,7 @@ async fn extending_after_the_keys_are_gone_reports_a_loss(world: World) {
     world.ends_with_keys(&["stolen"]).await;
 }
 
-async fn an_extension_never_shortens(world: World) {
+async fn extending_with_a_shorter_ttl_does_not_shorten_the_lease(world: World) {
     let guard = world.ours("job").lock().await.unwrap();
     let promised = deadline(&guard);
     // Not on all living nodes, because the client does not insist on more than a quorum.
@@ -295,7 +295,7 @@ async fn a_key_of_another_type_is_contention_and_left_alone(world: World) {
     world.ends_with_keys(&["replaced", "list"]).await;
 }
 
-/// Each attempt sends it once, for its fencing token.
+/// The command that each attempt sends once, for its fencing token.
 const ATTEMPT: &str = "zadd";
 
 /// node-redlock cannot cancel a waiting acquire.

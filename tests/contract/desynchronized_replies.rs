@@ -58,7 +58,7 @@ async fn alter(
 /// arrives before the reply to the release, and the rest after it, where it swallows the next
 /// reply. The bug: "removed" was read as "all granted".
 #[tokio::test]
-async fn a_torn_message_allows_no_second_holder() {
+async fn a_push_message_interleaved_with_replies_allows_no_second_holder() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let guard = holder.lock_all(["a", "b"]).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_torn_message_allows_no_second_holder() {
 
 /// Without a subscription, no message can be torn. Waiters poll once a second instead.
 #[tokio::test(flavor = "multi_thread")]
-async fn notifications_are_off_on_servers_that_tear_messages() {
+async fn a_client_does_not_subscribe_on_valkey_9_0_and_its_waiters_still_acquire() {
     let cluster = servers(3);
     let info = cluster.command(0, &["INFO", "server"]).unwrap();
     let info = info.text().unwrap();

@@ -132,7 +132,7 @@ async fn elasticache_serverless_works_only_if_lost_writes_and_eviction_are_allow
 
 /// Shows that the profile of Dragonfly can fail a test.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_emulation_refuses_the_undeclared_keys_of_the_default_dialect() {
+async fn emulated_dragonfly_refuses_undeclared_keys_if_it_identifies_as_redis() {
     let info = "redis_version:7.4.0 redis_mode:standalone role run_id master_replid maxmemory \
                 second_repl_offset";
     let server = Emulated::start(Profile { info, ..DRAGONFLY }).await;
@@ -290,7 +290,7 @@ async fn lose_the_last_write(nodes: usize, check: impl AsyncFnOnce(&Redlock, Gua
 
 /// The price of the setting: 2 of 3 tolerates no such node.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_last_write_gives_a_second_holder_with_a_higher_token() {
+async fn a_lost_write_on_one_of_three_nodes_allows_a_second_holder_with_a_higher_fencing_token() {
     lose_the_last_write(3, async |redlock, first| {
         let second = try_lock(redlock, KEY).await.unwrap();
         assert!(first.is_valid() && second.fence() > first.fence());
@@ -300,7 +300,7 @@ async fn a_lost_last_write_gives_a_second_holder_with_a_higher_token() {
 
 /// 3 of 4 tolerates 2 * 3 - 4 - 1 = 1 such node.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_larger_quorum_tolerates_a_lost_last_write() {
+async fn a_lost_write_on_one_of_four_nodes_allows_no_second_holder() {
     lose_the_last_write(4, async |redlock, first| {
         contended(try_lock(redlock, KEY).await);
         assert!(first.is_valid());

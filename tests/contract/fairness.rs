@@ -25,7 +25,7 @@ fn paused_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }
 
-/// One way to have the lock `job`, and another lock.
+/// A way to acquire the lock `job`, the lock `other`, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Mutex,
@@ -50,7 +50,7 @@ impl Kind {
         Self::Leader,
     ];
 
-    /// Whether the two want a lock of the same name. That of a semaphore is another one.
+    /// Whether the two want a lock of the same name. Semaphores have a separate namespace.
     fn meets(self, other: Self) -> bool {
         let names = |kind| match kind {
             Self::Mutex | Self::Writer | Self::Reader | Self::Leader => [true, false, false],
@@ -124,7 +124,7 @@ async fn processes_with_equal_worker_counts_get_equal_shares() {
     }
 }
 
-/// How many others go first while one waits, in each of some waits.
+/// For each of [`WAITS`] waits, the number of acquisitions by other tasks during that wait.
 async fn overtaken_by(
     waiter: Kind,
     stream: [Kind; 2],
@@ -444,7 +444,7 @@ async fn crowd(cluster: &InProcessCluster, size: usize) -> Vec<Redlock> {
 
 /// A host with the first hundred waiters dies, and the nodes consider its connections alive.
 #[tokio::test(start_paused = true)]
-async fn a_free_lock_is_found_by_the_next_poll_when_the_first_hundred_have_died() {
+async fn a_freed_lock_is_acquired_within_16_seconds_behind_a_hundred_dead_waiters() {
     let cluster = InProcessCluster::new();
     let clients = crowd(&cluster, 110).await;
     let (dead, alive) = clients.split_at(100);

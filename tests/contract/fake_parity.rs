@@ -48,14 +48,14 @@ macro_rules! on_both {
 }
 
 on_both! {
-    each_kind_excludes_others
-    a_waiter_comes_next_and_has_a_larger_token
+    each_lock_kind_excludes_conflicting_holders
+    a_waiter_acquires_after_the_release_with_a_higher_fencing_token
     a_contention_error_names_the_holder_and_whether_it_is_this_client
     leave_keeps_the_lock_for_the_requested_time
     leave_vacates_the_leadership_but_still_blocks_candidates
-    leave_records_how_the_work_ended
+    leave_marks_the_holder_as_ended_and_records_its_exit_code
     a_cancelled_leave_blocks_no_waiter
-    permits_may_change_in_number
+    clients_with_different_permit_counts_share_the_slots_of_a_semaphore
     locks_are_listed_by_prefix
 }
 
@@ -63,7 +63,7 @@ fn is_contended<T>(result: &Result<T, LockError>) -> bool {
     result.as_ref().is_err_and(LockError::is_contended)
 }
 
-async fn each_kind_excludes_others(nodes: Nodes) {
+async fn each_lock_kind_excludes_conflicting_holders(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let both = first.lock_all(["a", "b"]).await.unwrap();
     assert!(is_contended(&try_lock(&second, "b").await));
@@ -96,7 +96,7 @@ async fn each_kind_excludes_others(nodes: Nodes) {
     give_back(leader).await;
 }
 
-async fn a_waiter_comes_next_and_has_a_larger_token(nodes: Nodes) {
+async fn a_waiter_acquires_after_the_release_with_a_higher_fencing_token(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let guard = first.lock("job").await.unwrap();
     let token = guard.fencing_token();
@@ -110,9 +110,9 @@ async fn a_waiter_comes_next_and_has_a_larger_token(nodes: Nodes) {
     assert!(next.unwrap().fencing_token() > token);
 }
 
-/// The bug: both counted as released.
+/// The bug: the statistics reported both lost leases as released.
 #[tokio::test]
-async fn a_loss_that_only_the_release_finds_is_counted() {
+async fn a_loss_detected_at_release_appears_in_stats_as_lost_not_released() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     let guard = redlock.lock("a").await.unwrap();
@@ -228,7 +228,7 @@ async fn leave_vacates_the_leadership_but_still_blocks_candidates(nodes: Nodes) 
 }
 
 /// The bug: a failed job was indistinguishable from a running one.
-async fn leave_records_how_the_work_ended(nodes: Nodes) {
+async fn leave_marks_the_holder_as_ended_and_records_its_exit_code(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let holder = async |name| {
         let LockState::Held(holder) = second.inspect(name).await.unwrap().state() else {
@@ -271,7 +271,7 @@ async fn a_cancelled_leave_blocks_no_waiter(nodes: Nodes) {
     }
 }
 
-async fn permits_may_change_in_number(nodes: Nodes) {
+async fn clients_with_different_permit_counts_share_the_slots_of_a_semaphore(nodes: Nodes) {
     let [first, second] = nodes.clients().await;
     let fewer = first.semaphore("exports", 2).unwrap();
     let more = second.semaphore("exports", 3).unwrap();

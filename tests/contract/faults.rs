@@ -102,7 +102,7 @@ async fn a_wait_with_all_nodes_dead_times_out_or_succeeds_when_they_return() {
 /// Two of three nodes are dead when a service starts, and one of them comes back. The bug: the
 /// healthy one was reported as "not looked at lately", too.
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_were_dead_at_the_start_are_named_and_used_when_they_are_back() {
+async fn nodes_dead_at_connect_are_named_in_the_error_and_used_when_they_return() {
     let cluster = servers(3);
     for node in [1, 2] {
         cluster.kill(node).unwrap();
@@ -120,8 +120,8 @@ async fn nodes_that_were_dead_at_the_start_are_named_and_used_when_they_are_back
     no_keys(&cluster).await;
 }
 
-/// The restarted node restores its key from its disk after all other nodes have removed theirs. The last client
-/// has gone by then, but for its releases.
+/// The restarted node restores its key from its disk after all other nodes have removed theirs. The
+/// client has been dropped by then, and only its pending releases remain.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missed_release_is_sent_when_the_node_returns() {
     let cluster = servers(3);
@@ -140,7 +140,7 @@ async fn a_missed_release_is_sent_when_the_node_returns() {
     }
 }
 
-/// Its release is needed only for as long as the node's key could live.
+/// A release is retried only for as long as the node's key could live.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_client_stops_retrying_a_dead_node() {
     let cluster = servers(3);

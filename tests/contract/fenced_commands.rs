@@ -157,7 +157,7 @@ async fn a_failing_command_keeps_the_earlier_ones_and_stops_the_later_ones() {
 }
 
 #[tokio::test]
-async fn a_stamp_never_overwrites_data_and_expires_only_on_request() {
+async fn a_fencing_stamp_never_overwrites_data_and_expires_only_on_request() {
     let (server, redlock, mut connection) = store().await;
     let guard = redlock.lock(LOCK).await.unwrap();
     run(&server, 0, &["SET", BALANCE, "100"]);

@@ -12,7 +12,7 @@ use crate::support::{
 };
 use crate::waiting::waits;
 
-/// Whom the refusal of a lock names, and whether that is this client.
+/// The owner that a contention error names, and whether that owner is this client.
 pub(crate) fn named(refused: Result<Guard, LockError>) -> (String, bool) {
     let error = refused.unwrap_err();
     let LockError::Contended { taken, .. } = error.reason() else {
@@ -108,7 +108,7 @@ async fn a_contention_error_names_the_majority_owner_not_a_stray_key() {
 /// The bug: an observer with a subset of the nodes, or with a larger quorum, saw a held lock as
 /// free.
 #[tokio::test(flavor = "multi_thread")]
-async fn observers_use_the_quorum_of_the_locking_clients() {
+async fn inspect_uses_the_quorum_of_the_locking_clients_instead_of_its_own() {
     let cluster = servers(3);
     let urls = cluster.urls();
     let holder = client(&cluster).await;

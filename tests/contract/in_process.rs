@@ -73,7 +73,7 @@ async fn in_paused_time_a_lock_survives_sleep_but_expires_on_advance() {
 }
 
 #[test]
-fn tests_can_construct_errors() {
+fn testing_helpers_construct_errors_losses_and_fencing_tokens() {
     assert!(contended(KEY).is_contended());
     assert_eq!(
         no_quorum(KEY).to_string(),

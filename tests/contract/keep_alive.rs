@@ -51,7 +51,7 @@ async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
     stays_held(&guard).await;
     cluster.kill(2).unwrap();
     let mut deadline = guard.deadline();
-    let watch = async {
+    let track_deadline = async {
         loop {
             // The last renewal may still have been under way.
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -60,7 +60,7 @@ async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
             }
         }
     };
-    let loss = tokio::select! { loss = guard.lost() => loss, () = watch => unreachable!() };
+    let loss = tokio::select! { loss = guard.lost() => loss, () = track_deadline => unreachable!() };
     assert!(now() >= deadline, "never early");
     assert!(now() < deadline + SLACK);
     let Loss::Expired { votes, .. } = &loss else {
@@ -108,7 +108,7 @@ async fn renewal_restores_keys_and_keeps_the_lease_as_all_nodes_are_wiped_in_tur
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn guards_outlive_the_client_that_they_came_from() {
+async fn a_lease_is_still_renewed_after_its_client_is_dropped() {
     let cluster = servers(3);
     let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;
@@ -185,7 +185,7 @@ async fn leave_fails_for_a_removed_lock() {
 /// The body blocks its thread beyond the deadline, so that no timer of ours can have run. The body gets no
 /// further than its next await.
 #[tokio::test]
-async fn work_stops_after_a_pause_beyond_the_deadline() {
+async fn run_cancels_its_body_and_reports_a_loss_if_the_body_blocks_past_the_deadline() {
     let cluster = servers(3);
     // The first step is made before the machine pauses for that long.
     let ttl = TTL / 2;

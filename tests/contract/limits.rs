@@ -71,7 +71,7 @@ async fn zero_wait_makes_one_attempt() {
 
 /// rslock and badboy's redlock panic on a retry delay of zero.
 #[tokio::test]
-async fn waits_with_boundary_values_end_in_time() {
+async fn zero_and_maximal_retry_delays_respect_max_wait_and_nothing_overflows() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     everywhere(&cluster, &["SET", KEY, FOREIGN]);
@@ -123,9 +123,9 @@ async fn shutdown_releases_held_locks_and_refuses_new_ones() {
         let keys = cluster.keys(node).unwrap();
         assert_eq!(keys, [""; 0], "the shutdown waits for the nodes");
     }
-    let told = tokio::time::timeout(SLACK, waiter).await.unwrap().unwrap();
+    let waiter_result = tokio::time::timeout(SLACK, waiter).await.unwrap().unwrap();
     for refused in [
-        told,
+        waiter_result,
         redlock.lock("other").await,
         try_lock(&redlock.clone(), "other").await,
     ] {

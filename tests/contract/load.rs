@@ -28,7 +28,8 @@ async fn a_burst_of_held_locks_does_not_block_the_connection() {
     world.ends_without_keys().await;
 }
 
-/// Few names are in a plain list, in which each fencing token costs the server more than in a skip list.
+/// Redis stores a small sorted set as a flat list, in which each fencing token costs the server
+/// more than in a skip list.
 #[tokio::test]
 async fn the_fencing_tokens_of_a_busy_client_are_in_a_skip_list() {
     const FENCES: &str = "redlock-quorum:fences";

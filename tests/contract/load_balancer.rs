@@ -58,7 +58,7 @@ async fn a_load_balancer_is_detected_even_if_its_masters_were_probed_directly() 
     }
 }
 
-/// The bug: the client waited for the third master, and was then content with the first.
+/// The bug: the client waited for the third master, and then accepted the first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_balancer_is_detected_although_one_of_its_masters_hangs() {
     let nodes = servers(3);
@@ -68,9 +68,9 @@ async fn a_load_balancer_is_detected_although_one_of_its_masters_hangs() {
     eventually(SLACK, "it is noticed", || leads_to_several(&redlock)).await;
 }
 
-/// A client that has been there for long, with one master, when there are two of them.
+/// The client connects while the address leads to one master. A second master is added later.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_master_is_noticed_with_the_next_connection() {
+async fn a_second_master_added_behind_an_address_is_detected_on_reconnect() {
     let nodes = servers(2);
     let balancer = Address::of(&[nodes.port(0)]).await;
     let redlock = client_of([&balancer.url]).await;

@@ -9,7 +9,7 @@ use crate::support::{
     SLACK, client_of, eventually, failures, give_back, info, leases_of, no_quorum, try_lock, uptime,
 };
 
-/// The commands that services keep to themselves.
+/// The commands that managed services disable.
 const KEPT: [&str; 10] = [
     "bgrewriteaof",
     "bgsave",

@@ -71,7 +71,7 @@ async fn a_release_reaches_waiters_on_old_and_transitional_node_lists() {
 /// the first service starts, with the next list. The bug: the service had no votes, because it
 /// mistook the monitor for clients of other nodes and of both lists.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_monitoring_client_announces_no_list() {
+async fn a_monitoring_client_does_not_record_its_node_list_on_the_nodes() {
     let cluster = servers(5);
     let urls = cluster.urls();
     let alone = urls.iter().map(|url| default_builder().nodes([url]));
@@ -93,7 +93,7 @@ async fn a_monitoring_client_announces_no_list() {
 /// A job of three nodes has just ended, so that its list is still in use. A client that names one of
 /// the nodes is refused, and leaves no list in the record.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_client_with_a_subset_is_refused_and_stops_no_job() {
+async fn a_client_with_a_subset_of_the_nodes_is_refused_and_blocks_no_other_client() {
     let cluster = servers(3);
     let job = client(&cluster, Lists::Old).await;
     give_back(try_lock(&job, KEY).await.unwrap()).await;

@@ -60,7 +60,7 @@ async fn sixty_four_long_names_are_held_extended_and_released() {
 
 /// A node that has lost one of the keys gets it again, and the other key there is not cut short.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_key_is_restored_without_shortening_the_lease() {
+async fn a_deleted_key_is_restored_without_shortening_the_ttl_of_the_other_key() {
     let cluster = servers(NODES);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
     // Longer than a pause of the machine between two renewals.
@@ -80,7 +80,7 @@ async fn a_lost_key_is_restored_without_shortening_the_lease() {
 /// The second attempt asks the queue node of `b` alone, because others wait there. The bug: its error said that the holder
 /// of `b` had both.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_names_the_resource_that_is_taken() {
+async fn a_contention_error_names_only_the_resource_that_is_held() {
     let cluster = servers(NODES);
     let holder = client(&cluster).await;
     let other = client(&cluster).await;

@@ -61,7 +61,7 @@ async fn waiting_survives_a_dead_hung_or_returning_queue_node() {
 /// Waiters return to a queue node that has recovered, because releases notify there. The bug: they
 /// noticed nothing for a minute.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_follows_its_node_through_failure_and_recovery() {
+async fn a_queue_moves_off_a_dead_node_and_back_when_the_node_recovers() {
     let cluster = servers(3);
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;

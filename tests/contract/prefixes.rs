@@ -49,7 +49,7 @@ async fn locks_conflict_only_if_their_prefixed_keys_are_equal() {
 /// set of tokens for each prefix, the second service began at its own clock, 30 s below the tokens of the
 /// first.
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_of_a_key_grow_whatever_prefixes_its_clients_use() {
+async fn fencing_tokens_of_a_key_increase_whatever_prefixes_its_clients_use() {
     let cluster = servers(3);
     let ahead = cluster
         .command(0, &["EVAL", "return redis.call('TIME')[1] + 30", "0"])
@@ -125,8 +125,8 @@ async fn reserved_names_are_rejected_under_any_prefix_and_lookalikes_are_harmles
     }
 }
 
-/// A node's record concerns the node. A new prefix neither makes the node new, nor are leases under it unknown to
-/// others.
+/// A node has one record for all prefixes. A new prefix does not make the node new, and clients see
+/// the `max_ttl` that was announced under other prefixes.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_prefixes_share_the_node_record() {
     let cluster = servers(3);
@@ -146,7 +146,7 @@ async fn all_prefixes_share_the_node_record() {
 
 /// The patterns of docs/nodes.md for a prefix: its locks, and the keys that all clients share.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_needs_the_keys_of_its_prefix_and_the_shared_ones() {
+async fn an_acl_user_needs_access_to_its_prefix_and_to_the_shared_keys() {
     let cluster = servers(3);
     let keys = ["resetkeys", "~app:*", "~redlock-quorum:*"];
     let channels = ["resetchannels", "&redlock-quorum:wake:*"];

@@ -73,7 +73,7 @@ fn hold(nodes: &str, taken: &Path) {
     runtime.block_on(async {
         let redlock = renewing_client_of(nodes.split(',')).await;
         let guard = redlock.lock(CHECKED).await.unwrap();
-        let looker = std::thread::spawn({
+        let checker = std::thread::spawn({
             let taken = taken.to_owned();
             move || check_validity(&guard, &taken)
         });
@@ -103,7 +103,7 @@ fn hold(nodes: &str, taken: &Path) {
             taken.exists(),
             "lost only by the pause, after {steps} steps of {PAUSE:?}"
         );
-        looker.join().unwrap();
+        checker.join().unwrap();
     });
 }
 

@@ -72,7 +72,7 @@ impl Subscriber for Lines {
 /// The bug: the client reconnected at once to a peer that accepts, greets and closes: 1,586 times in 5 s with
 /// 3,405 log lines.
 #[tokio::test]
-async fn a_flapping_node_is_retried_with_backoff_and_logged_once() {
+async fn a_flapping_node_causes_few_reconnects_and_few_log_lines() {
     let lines = Lines::with("");
     let _listening = lines.listen();
     let cluster = servers(3);
@@ -115,7 +115,7 @@ pub(crate) fn kill_connections(cluster: &LocalCluster, node: usize) {
 /// its own, every second for a whole TTL.
 #[tokio::test(flavor = "multi_thread")]
 async fn retries_of_a_thousand_pending_releases_keep_a_low_command_rate() {
-    // With the bug as many commands a second, far above the bars below.
+    // The bug would cause this many commands a second, far above the limits asserted below.
     const STRAYS_MIN: u64 = 1_000;
     let linked = Linked::new(servers(3), 1).unwrap();
     let cluster = linked.nodes();

@@ -66,7 +66,7 @@ async fn a_slowly_acquired_lease_is_renewed_in_time() {
         .ttl(ttl)
         .node_timeout(ttl - Duration::from_millis(50))
         .max_ttl(LONG)
-        // The nodes do not answer for longer than an observation counts.
+        // The nodes do not answer for longer than an observation stays valid.
         .dangerous_no_restart_guard()
         .keep_alive(true);
     let redlock = redlock
@@ -96,7 +96,7 @@ async fn a_slowly_acquired_lease_is_renewed_in_time() {
 
 /// The bug: the shutdown gave up after a fixed time, however many locks had to be released.
 #[test]
-fn shutdown_waits_for_as_long_as_nodes_answer() {
+fn shutdown_waits_for_all_releases_while_a_slow_node_keeps_replying() {
     let cluster = servers(1);
     let runtime = on_one_thread();
     // Longer than the node is silent below, even if the machine pauses for a while.
@@ -147,7 +147,7 @@ async fn a_loss_found_by_an_extension_is_reported_at_once() {
     tokio::select! {
         () = token.cancelled() => {}
         extended = guard.extend(LONG) => panic!("{extended:?}"),
-        () = tokio::time::sleep(SLACK) => panic!("nobody was told"),
+        () = tokio::time::sleep(SLACK) => panic!("the loss was not reported"),
     }
     assert!(matches!(lost(&guard).await, Loss::Denied { .. }));
 }

@@ -101,7 +101,7 @@ async fn password_file_rotation_keeps_held_locks() {
 /// A source that can be read only once, such as the shell's `<(pass show redis)`, is read once.
 #[cfg(all(feature = "config", target_os = "linux"))]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_from_a_pipe_is_kept() {
+async fn a_password_read_from_a_pipe_is_reused_on_reconnect() {
     use std::io::Write as _;
     use std::os::fd::AsRawFd as _;
     let cluster = cluster();
@@ -123,7 +123,7 @@ async fn a_password_from_a_pipe_is_kept() {
 /// Each token is an ACL user, and expires when the test deletes that user. Redis then closes the
 /// user's connections, as a cloud service does.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_live_connection_gets_a_new_token_before_the_old_one_expires() {
+async fn a_live_connection_reauthenticates_before_its_credentials_expire() {
     let cluster = cluster();
     let token = Arc::new(AtomicUsize::new(0));
     let issue = |number: usize| {
@@ -185,7 +185,7 @@ async fn a_live_connection_gets_a_new_token_before_the_old_one_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_provider_is_asked_for_every_connection() {
+async fn the_credentials_provider_is_called_per_connection_and_its_failures_are_reported() {
     let cluster = cluster();
     let password = Arc::new(Mutex::new(Ok("one")));
     let asked = Arc::new(AtomicUsize::new(0));
@@ -238,7 +238,7 @@ async fn a_provider_is_asked_for_every_connection() {
 
 /// The bug: the provider was called again for each member, within the timeout for that member.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_members_share_one_provider_call() {
+async fn cluster_members_share_one_call_of_the_credentials_provider() {
     let cluster = LocalCluster::builder().cluster_mode(ClusterMode::Joined { masters: NODES });
     let cluster = cluster.directive("user", "locks on >one ~* &* +@all");
     let cluster = cluster.start().unwrap();

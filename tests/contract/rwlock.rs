@@ -84,7 +84,7 @@ async fn next_writer_blocks_readers_after_the_first_cancels() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_becomes_a_reader_without_a_gap() {
+async fn downgrade_keeps_fencing_token_and_deadline_and_admits_only_readers() {
     let cluster = servers(NODES);
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;

@@ -66,7 +66,7 @@ async fn clients_with_different_permit_counts_never_exceed_the_larger_count() {
 /// The first in the queue has no use for the fourth slot, and the next one does. The bug: the
 /// fourth slot stayed free until the next poll.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slot_beyond_the_first_waiters_permits_goes_to_the_next() {
+async fn a_freed_slot_skips_waiters_whose_permit_count_is_too_low_to_use_it() {
     let cluster = servers(NODES);
     let holder = client(&cluster).await;
     let mut held = Vec::new();

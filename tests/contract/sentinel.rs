@@ -141,7 +141,7 @@ async fn locks_on(redlock: &Redlock, cluster: &LocalCluster, server: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failover_is_followed_and_the_new_master_is_in_quarantine() {
+async fn after_a_failover_the_new_master_is_quarantined_and_then_used() {
     let service = Service::start();
     let redlock = service.client().connect().await.unwrap();
     let name = format!("locks-a@127.0.0.1:{}", service.sentinels.port(0));
@@ -245,7 +245,7 @@ async fn the_new_master_is_used_while_other_replicas_still_have_to_follow_it() {
 
 /// A client that is cut off from most sentinels may be cut off together with a replaced master.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_majority_of_the_sentinels_has_to_answer() {
+async fn a_node_votes_only_while_a_majority_of_its_sentinels_replies() {
     let service = Service::start();
     let redlock = service.client().connect().await.unwrap();
     votes_after_failover(&redlock).await;
@@ -296,7 +296,7 @@ async fn sentinels_and_masters_are_reached_over_tls_with_credentials_of_their_ow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sentinel_refusals_are_reported() {
+async fn a_wrong_sentinel_password_or_service_name_is_reported_in_the_error() {
     let service = Service::with(two(), |sentinels| {
         sentinels.directive("requirepass", "for-sentinels")
     });
@@ -441,7 +441,7 @@ async fn forbidden_discovery_affects_only_urls_with_too_few_sentinels() {
 
 /// The bug: the provider was called for each sentinel, within half of `connect_timeout`.
 #[tokio::test(flavor = "multi_thread")]
-async fn sentinel_provider_may_exceed_the_connect_timeout() {
+async fn the_sentinel_credentials_provider_may_take_longer_than_the_connect_timeout() {
     const TIMEOUT: Duration = Duration::from_secs(1);
     let rule = "asker on >one -@all +sentinel|master";
     let service = Service::with(two(), |sentinels| sentinels.directive("user", rule));

@@ -48,7 +48,7 @@ async fn only_kvrocks_needs_lost_writes_to_be_allowed() {
 
 /// Kvrocks runs with the option that makes it refuse undeclared keys.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_kind_of_lock_is_handed_over() {
+async fn each_kind_of_lock_passes_to_a_waiting_client_on_release() {
     let mut cluster = LocalCluster::builder();
     if is_kvrocks() {
         cluster = cluster.directive("lua-strict-key-accessing", "yes");

@@ -59,7 +59,7 @@ async fn correct_password_connects_and_a_wrong_one_is_reported_masked() {
 /// The bug: a user without `EVAL` lost its locks when a node had forgotten its scripts, and a user without
 /// `PTTL` at the first renewal, instead of being refused at connect.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_permission_is_named() {
+async fn a_missing_acl_permission_is_reported_at_connect_or_on_first_use() {
     let cluster = servers(3);
     for (rules, reported_at_connect) in [
         (&["-set"][..], None),
@@ -135,7 +135,7 @@ fn is_refused(votes: &Votes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_server_refuses_new_locks_and_allows_releases() {
+async fn a_server_at_maxmemory_refuses_new_locks_but_allows_extend_and_release() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let guard = redlock.lock(KEY).await.unwrap();

@@ -175,7 +175,7 @@ async fn status_types_are_serializable() {
 /// The bug: the first lock future owned the first observation of the nodes. When that future was no
 /// longer polled, every other lock of the client waited forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unpolled_lock_future_blocks_no_other_waiter() {
+async fn an_unpolled_first_lock_future_of_a_lazy_client_blocks_no_other_lock() {
     let cluster = servers(3);
     let redlock = builder(&cluster).connect_lazy().unwrap();
     let mut parked = std::pin::pin!(redlock.lock("parked").into_future());

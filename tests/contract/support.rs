@@ -131,7 +131,7 @@ pub(crate) fn quarantine(redlock: &Redlock, node: usize) -> Option<QuarantineCau
     }
 }
 
-/// How long servers may take on a busy machine to miss a master, to agree, and to promote a
+/// How long servers may take on a busy machine to detect a dead master, to agree, and to promote a
 /// replica. Sentinels before Redis 7 do nothing for thirty seconds after the machine was paused for
 /// two.
 pub(crate) const FAILOVER: Duration = Duration::from_secs(90);
@@ -192,7 +192,7 @@ pub(crate) fn node_up(redlock: &Redlock, node: usize) -> impl Future<Output = ()
     })
 }
 
-/// Waits until the client misses the node.
+/// Waits until the client reports a failure of the node.
 #[track_caller]
 pub(crate) fn node_down(redlock: &Redlock, node: usize) -> impl Future<Output = ()> {
     eventually(SLACK * 2, ("it is missed", node), move || {
@@ -243,7 +243,8 @@ pub(crate) fn everywhere(cluster: &LocalCluster, command: &[&str]) {
     (0..cluster.len()).for_each(|node| run(cluster, node, command));
 }
 
-/// The deadline of the lease. Where the machine interrupts a reading, that one is too early.
+/// The deadline of the lease. Takes the latest of several readings, because a preempted reading is
+/// too early.
 pub(crate) fn deadline(guard: &Guard) -> Instant {
     (0..10).map(|_| guard.deadline()).max().unwrap()
 }

@@ -6,8 +6,8 @@ use redlock_quorum::testing::{Clients, Link, Linked};
 
 use crate::support::{client_of, now, servers};
 
-/// The bug: a survey waited for each of its sixty answers before it asked again, five seconds from 80 ms
-/// away.
+/// The bug: a survey sent its sixty requests one at a time, which took five seconds at a round trip
+/// of 80 ms.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_survey_of_a_high_latency_node_overlaps_its_requests() {
     let linked = Linked::new(servers(1), 1).unwrap();

@@ -31,7 +31,7 @@ async fn node_status_reports_the_validity_of_server_and_client_certificates() {
     let cluster = cluster(1, authority.issue(ADDRESS, Validity::Ending));
     let redlock = trusting(&cluster, &authority).connect().await.unwrap();
     let nodes = redlock.nodes();
-    // The server may send that of its CA as well.
+    // The server may send the certificate of its CA as well.
     let [theirs, .., ours] = nodes[0].certificates() else {
         panic!("{nodes:?}")
     };
@@ -93,7 +93,7 @@ fn a_ca_file_combined_with_skipped_verification_is_rejected() {
 
 /// The files can be set for each node.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_node_may_have_a_ca_and_a_name_of_its_own() {
+async fn each_node_may_have_its_own_ca_and_tls_server_name() {
     let authorities = [(); 3].map(|()| Authority::new("ours"));
     let names = ["redis-a.internal", "redis-b.internal", ADDRESS];
     let servers = [0, 1, 2].map(|i| cluster(1, authorities[i].issue(names[i], Validity::Now)));
@@ -234,7 +234,7 @@ async fn mixing_tls_and_plaintext_fails_and_suggests_the_right_url_scheme() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named_with_their_setting() {
+fn invalid_tls_files_and_options_are_rejected_with_the_setting_and_reason() {
     let authority = Authority::new("ours");
     let ours = authority.issue("client", Validity::Now);
     authority.issue("other", Validity::Now);

@@ -59,7 +59,7 @@ async fn a_released_token_restored_from_snapshots_cannot_extend() {
 }
 
 #[tokio::test]
-async fn a_token_extends_and_releases_in_another_process() {
+async fn another_client_can_extend_shorten_and_release_a_lock_with_its_token() {
     let cluster = servers(3);
     let one = client(&cluster).await;
     let other = client(&cluster).await;
@@ -163,7 +163,7 @@ async fn take_retries_and_reports_no_quorum_when_minority_keys_split_the_vote() 
 }
 
 #[tokio::test]
-async fn silent_nodes_make_the_holder_unknown() {
+async fn the_holder_is_unknown_and_release_fails_if_a_majority_does_not_reply() {
     let cluster = servers(5);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
@@ -189,7 +189,7 @@ async fn silent_nodes_make_the_holder_unknown() {
 /// sent, another one takes the lock, and then the first one's roll-back comes. If the key held only
 /// that value, the second client would lose its lock.
 #[tokio::test]
-async fn a_late_roll_back_removes_no_lock_of_the_same_value() {
+async fn a_late_rollback_does_not_remove_another_clients_lock_with_the_same_value() {
     let cluster = servers(3);
     let hasty = hasty(&cluster).await;
     let other = client(&cluster).await;

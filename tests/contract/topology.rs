@@ -161,12 +161,12 @@ impl World {
         self.topology.kind.of(client, name)
     }
 
-    /// The same by the first client.
+    /// The first client's lock of that kind.
     pub(crate) fn ours(&self, name: &str) -> Lock {
         self.of(&self.redlock, name)
     }
 
-    /// The same by the second client.
+    /// The second client's lock of that kind.
     pub(crate) fn theirs(&self, name: &str) -> Lock {
         self.of(&self.other, name)
     }

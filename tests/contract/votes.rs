@@ -15,7 +15,7 @@ use crate::support::{
 };
 
 const KEY: &str = "job";
-/// Short, because quarantines last for as long, and two seconds.
+/// Short, because a quarantine lasts this long plus two seconds.
 const TTL: Duration = Duration::from_secs(3);
 
 /// An address that can lead to another server from one moment to the next, like a host name or a virtual IP,
@@ -89,7 +89,7 @@ async fn locks_are_kept_while_the_memory_of_all_nodes_is_full() {
 /// The bug: clients waited forever to announce themselves to a read-only node before they counted
 /// another node that had restarted.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_only_node_delays_no_other_node() {
+async fn a_read_only_node_does_not_keep_a_wiped_node_from_regaining_its_vote() {
     let cluster = servers(3);
     let redlock = leases_of(TTL)
         .nodes(cluster.urls())
@@ -167,7 +167,7 @@ async fn a_membership_change_survives_a_node_death_and_a_client_restart() {
 /// The bug: a client that could no longer announce itself kept renewing. Soon no node knew how long
 /// its leases could last.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_ends_when_its_client_cannot_be_announced() {
+async fn a_lease_is_lost_when_its_client_can_no_longer_update_the_node_records() {
     let cluster = servers(3);
     set_user(&cluster, &[]);
     let redlock = leases_of(Duration::from_secs(5)).nodes(cluster.urls());
@@ -185,9 +185,9 @@ async fn a_lease_ends_when_its_client_cannot_be_announced() {
     }
 }
 
-/// The name of a node leads one client elsewhere, while others hold locks on the server that was there. The
-/// bug: the client's key was restored on the new server and counted, and after a partition there were two
-/// holders.
+/// A node's address leads one client to a new server, while other clients still use the old server.
+/// The bug: the client's key was restored on the new server and counted, and after a partition
+/// there were two holders.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_restored_on_a_server_that_others_do_not_use_allows_no_second_holder() {
     let cluster = servers(4);

@@ -32,7 +32,7 @@ pub(crate) fn by_notification() -> Retry {
     Retry::fifo_looking_again_after(FORGOTTEN * 3)
 }
 
-/// Waits for the lock in a task, and gives it back.
+/// Waits for the lock in a task, and releases it.
 pub(crate) fn waits(lock: Lock) -> JoinHandle<()> {
     tokio::spawn(async move { give_back(lock.await.unwrap()).await })
 }
@@ -42,7 +42,7 @@ pub(crate) fn waits_for_call(redlock: &Redlock, name: &str) -> JoinHandle<()> {
     waits(redlock.lock(name).retry(by_notification()).max_wait(LONG))
 }
 
-/// The end of a wait [`by_notification`] for a lock that is free.
+/// Awaits a waiter that uses [`by_notification`], after its lock has become free.
 ///
 /// # Panics
 ///
@@ -59,7 +59,8 @@ pub(crate) fn queue_nodes(cluster: &LocalCluster) -> Vec<usize> {
         .collect()
 }
 
-/// Waits until so many clients stand in one queue for the lock, and returns its node. The queue may move soon after.
+/// Waits until this many clients are in one queue for the lock, and returns its node. The queue may
+/// move soon after.
 #[track_caller]
 pub(crate) fn queued(
     cluster: &LocalCluster,
@@ -231,7 +232,7 @@ async fn queue_time_counts_toward_max_wait_and_the_error_has_the_cause() {
 /// queue node the key is gone before the release, so that the release does not remove the notified client
 /// from the queue. The bug: the client stayed there for ten seconds.
 #[tokio::test]
-async fn a_hand_over_leaves_nobody_in_the_queue() {
+async fn a_hand_over_within_a_process_leaves_no_stale_queue_entry() {
     let cluster = servers(3);
     // A notified client is expected for this long.
     let patient = builder(&cluster).node_timeout(LONG / 2);
