@@ -503,8 +503,8 @@ impl NodeRecord {
     /// Removes each lease length whose last announcement is so old that all such leases have
     /// expired.
     fn expire_announced_ttls(&mut self, now: u64) {
-        self.announced_ttls.retain(|ttl, told| {
-            now - told.last <= saturating_micros(membership_in_use_period(Ttl::from_millis(*ttl)))
+        self.announced_ttls.retain(|ttl, times| {
+            now - times.last <= saturating_micros(membership_in_use_period(Ttl::from_millis(*ttl)))
         });
     }
 

@@ -203,10 +203,10 @@ pub(crate) fn missing_versions<'a>(
     record: &NodeRecord,
     others: impl IntoIterator<Item = &'a NodeView>,
 ) -> Vec<RecordVersion> {
-    let told = others
+    let noted = others
         .into_iter()
         .filter_map(|other| other.record.peers.get(&record.id));
-    told.map(|met| &met.version)
+    noted.map(|met| &met.version)
         .filter(|change| !record.includes_version(change))
         .cloned()
         .collect()
@@ -262,11 +262,11 @@ impl EligibilityCheck<'_> {
         // Choose the cause to report. A wiped server has a new id, so it is quarantined both for a
         // state loss and as a replacement. The state loss is more informative, so report it unless
         // another quarantine ends much later.
-        let told =
+        let reported =
             forgotten.filter(|own| own.until + announcement_lag(self.longest) * 2 >= longest.until);
         Some(Quarantine {
             until: longest.until,
-            ..told.unwrap_or(longest)
+            ..reported.unwrap_or(longest)
         })
     }
 
@@ -294,8 +294,8 @@ impl EligibilityCheck<'_> {
         let lengths = known.clone().flat_map(|known| {
             let announced = known.record.announced_ttls.iter();
             announced
-                .filter(move |(_, told)| {
-                    known.to_local_earliest(told.first) <= intact_since + QUARANTINE_MARGIN
+                .filter(move |(_, times)| {
+                    known.to_local_earliest(times.first) <= intact_since + QUARANTINE_MARGIN
                 })
                 .map(|(length, _)| *length)
         });

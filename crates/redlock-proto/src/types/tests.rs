@@ -22,7 +22,7 @@ fn keys_begin_with_the_prefix_and_invalid_prefixes_are_rejected() {
 }
 
 #[test]
-fn ttl_rounds_down() {
+fn a_ttl_is_rounded_down_to_whole_milliseconds() {
     assert_eq!(
         Ttl::from_duration(Duration::from_micros(10_999)).as_millis(),
         10
@@ -37,7 +37,7 @@ fn moments_within_one_grid_step_are_aligned_to_its_start() {
 }
 
 #[test]
-fn a_channel_is_internal_and_shows_its_owner_if_that_is_printable() {
+fn a_channel_name_has_the_internal_prefix_and_includes_its_owner_only_if_printable() {
     let channel = Channel::new(7, "host:12");
     assert!(channel.as_str().starts_with("redlock-quorum:wake:"));
     assert_eq!(Channel::owner_of(channel.as_str()), Some("host:12"));

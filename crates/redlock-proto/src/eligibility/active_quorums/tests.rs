@@ -7,7 +7,7 @@ fn nodes(nodes: &[usize]) -> NodeSet {
 /// The bugs: a client with the former list, the next list or a subset of the nodes saw a held lock
 /// as free.
 #[test]
-fn keys_are_counted_against_the_node_lists_in_use() {
+fn a_lock_is_reported_as_held_if_a_quorum_of_any_list_in_use_has_its_key() {
     // Columns: the lists in use, the ids of our nodes, the nodes with the key, and whether the lock
     // is or may be held.
     type Row = (

@@ -4,7 +4,7 @@ use super::*;
 use crate::types::{NodeId, Ttl};
 use crate::{ClockJumps, ClockOffset, Quorum};
 
-/// For all tests.
+/// Helpers shared by all tests of this crate.
 impl ClockReading {
     /// A reading that took no time.
     pub(crate) fn at(at: Moment, clock: u64) -> Self {
@@ -29,7 +29,7 @@ fn clock(ms: u64) -> u64 {
     (500_000 + ms) * 1000
 }
 
-/// A reading at a moment of our clock, of a clock that is this far ahead of where it began.
+/// A reading at `at` ms on our clock, of a node clock that has gained `ahead` ms.
 fn reading(at: u64, ahead: u64) -> ClockReading {
     ClockReading::at(ms(at), clock(at + ahead))
 }
@@ -50,12 +50,12 @@ fn a_jump_is_the_clock_gain_beyond_the_allowed_drift() {
     for (readings, expected) in [
         (&[(1_000, 0), (2_000, 32)][..], 22),
         (&[(1_000, 0), (2_000, 30_000)], 29_990),
-        // Two clocks may run apart by that in a second.
+        // A gain of 12 ms in a second is within the allowed drift.
         (&[(1_000, 0), (2_000, 12)], 0),
-        // Set back: leases live longer. And set right again.
+        // Setting a clock back only prolongs keys. Setting it forward again is a jump.
         (&[(1_000, 5_000), (2_000, 0)], 0),
         (&[(1_000, 5_000), (2_000, 0), (2_100, 5_000)], 4_999),
-        // Once.
+        // A jump is reported only once.
         (&[(1_000, 0), (1_500, 32), (2_000, 32)], 27),
     ] {
         assert_eq!(gained(rule(), readings), expected, "{readings:?}");
@@ -70,7 +70,7 @@ fn a_jump_is_the_clock_gain_beyond_the_allowed_drift() {
 }
 
 #[test]
-fn clock_rate_uncertainty_follows_the_round_trips() {
+fn the_bounds_of_a_measured_clock_rate_allow_for_both_round_trips() {
     let lasting = |sent, received, then| ClockReading {
         sent: ms(sent),
         received: ms(received),
@@ -85,7 +85,7 @@ fn clock_rate_uncertainty_follows_the_round_trips() {
     // A clock that was set back.
     let (least, most) = lasting(3_000, 3_010, 0).rate_since(earlier).unwrap();
     assert!(least < most && most < -1_000_000.0, "{least} {most}");
-    // These began before the other ended.
+    // Readings that overlap in time yield no rate.
     for overlapping in [earlier, lasting(1_005, 1_015, 1_005)] {
         assert_eq!(overlapping.rate_since(earlier), None);
     }
@@ -97,8 +97,8 @@ fn small_clock_gains_beyond_the_drift_accumulate_into_a_jump() {
         let readings: Vec<_> = (0..count).map(|i| (1_000 + 100 * i, percent * i)).collect();
         gained(rule(), &readings)
     };
-    // Each is less than 3 ms, which two clocks may run apart between two readings; 18 ms in 0.9 s
-    // are not.
+    // Each gain is below the 3 ms of drift allowed between two readings, but their sum of 18 ms in
+    // 0.9 s exceeds the allowance.
     assert_eq!(of_percent(2, 2), 0);
     assert!((7..=9).contains(&of_percent(2, 10)));
     // A hundredth of 20 s.
@@ -126,22 +126,22 @@ proptest! {
         }
     }
 
-    /// Whenever a node is read, and whatever its clock does: a key that was set at one reading may
-    /// be gone at a later one. Then its lease has ended, and another's grant counts no earlier than
-    /// a lease ends that did not notice.
+    /// A clock jump may expire a key between two readings. A holder that sees the jump must then
+    /// consider its lease over. A grant to another client must be delayed until the deadline of a
+    /// holder that has not seen the jump.
     #[test]
     fn grants_are_delayed_until_leases_whose_keys_expired_early_have_ended(
         steps in prop::collection::vec((1u64..1_500, 0u64..100, 0u64..60), 2..100),
         ttl in 100u64..20_000,
     ) {
         let node = NodeId(0);
-        // The clocks of the other two run well.
+        // The clocks of the other two nodes are correct.
         let mut jumps = ClockJumps::new(Quorum::majority(3), Duration::ZERO, Duration::from_secs(21));
         let drift = Drift::USUAL.for_ttl(Ttl::from_millis(ttl));
         let (mut history, mut now, mut ahead, mut granted) = (ClockHistory::default(), 1_000, 0, Vec::new());
         for (pause, step, every) in steps {
             now += pause;
-            // Most steps are none.
+            // Most readings have no jump.
             ahead += if every == 0 { step * 100 } else { 0 };
             let reading = reading(now, ahead);
             let jump = history.handle_reading(reading, rule());
@@ -201,7 +201,7 @@ fn the_offset_between_two_clocks_is_uncertain_by_both_round_trips() {
 
 /// Keys that were set while the clock was back expire early by the second jump.
 #[test]
-fn a_clock_that_is_set_back_after_a_jump_can_jump_again() {
+fn a_second_jump_is_detected_after_the_clock_was_set_back() {
     let exact = DriftAllowance::new(Drift::NONE);
     let mut history = ClockHistory::default();
     let jumps = [(1, 0), (2, 5), (3, 2), (4, 5)].map(|(second, lead)| {

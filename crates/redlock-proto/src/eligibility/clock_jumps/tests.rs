@@ -24,7 +24,7 @@ fn empty_log(nodes: usize) -> ClockJumps {
     )
 }
 
-/// For how many seconds grants of the node at 12 s are delayed, and until when grants are.
+/// The delay of the node's grant at 12 s, and the time at which delays end.
 fn delay(jumps: &ClockJumps, node: usize) -> Option<(Duration, Moment)> {
     jumps
         .grant_delay(NodeId(node), at(12))
@@ -113,7 +113,7 @@ fn a_minority_clock_jump_delays_grants_until_earlier_leases_expire() {
 }
 
 #[test]
-fn a_jump_from_recorded_offsets_delays_only_its_node_until_it_is_irrelevant() {
+fn a_jump_found_in_recorded_offsets_delays_only_that_nodes_grants_for_a_limited_time() {
     let ahead = vec![(NodeId(1), SECOND * 3, at(25))];
     let jumps = empty_log(3).with_recorded_offsets(SECOND * 20, ahead, at(10));
     let jumps = jumps.unwrap();

@@ -281,7 +281,7 @@ fn a_grown_list_with_a_raised_quorum_votes_after_wipes_and_the_old_list_does_not
 
 /// A limit that docs/operations.md states, with its remedy. The next test shows the reason for it.
 #[test]
-fn only_the_new_list_votes_after_a_new_node_is_wiped_in_a_closed_change() {
+fn wiping_a_new_node_in_a_closed_change_refuses_joint_clients_but_not_the_new_list() {
     let mut deployment = Deployment::new();
     let mut both = deployment.start_change(&[A, B, C], &[C, D, E]);
     deployment.run(40, &mut [&mut both]);

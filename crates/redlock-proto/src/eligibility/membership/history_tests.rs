@@ -43,12 +43,12 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn maintenance_never_stops_locking_for_jobs(history in histories(Workload::OnlyJobs)) {
+    fn short_lived_clients_get_a_quorum_throughout_documented_maintenance(history in histories(Workload::OnlyJobs)) {
         check(&history)?;
     }
 
     #[test]
-    fn maintenance_never_stops_locking_for_services(history in histories(Workload::ServiceAndJobs)) {
+    fn long_running_clients_keep_a_quorum_throughout_documented_maintenance(history in histories(Workload::ServiceAndJobs)) {
         check(&history)?;
     }
 }

@@ -15,15 +15,15 @@ const OLD: &str = "2 of a b c";
 const NEW: &str = "2 of c d e";
 const BOTH: &str = "2 of a b c > 2 of c d e";
 const BACK: &str = "2 of c d e > 2 of a b c";
-/// A client of both lists that has not met `a`.
+/// A client of both lists that has not seen `a`.
 const PARTLY: &str = "2 of b c ~ > 2 of c d e";
 
 /// How long after their last announcement clients may hold leases, in seconds: leases of 20 s with
 /// a tenth of drift and 2 s, and two and a half observation intervals of 2.5 s.
-const LATELY: u64 = 22 + 2 + 6;
+const IN_USE_SECONDS: u64 = 22 + 2 + 6;
 
 #[test]
-fn quorum_intersection_of_two_lists_is_computed() {
+fn two_lists_intersect_only_if_every_pair_of_their_quorums_shares_a_node() {
     for (one, other, expected) in [
         (OLD, OLD, true),
         (OLD, NEW, false),
@@ -36,7 +36,7 @@ fn quorum_intersection_of_two_lists_is_computed() {
         (BOTH, NEW, true),
         (BOTH, "2 of c d f", false),
         (BOTH, "2 of c d e > 2 of e f g", true),
-        // Only the nodes that are met have votes.
+        // Only seen nodes have votes.
         ("2 of b c ~", "2 of b c d", true),
         ("2 of a b ~", "2 of b c d", false),
         ("", OLD, false),
@@ -61,8 +61,8 @@ fn an_incomplete_list_matches_its_more_complete_form() {
     }
 }
 
-/// A record in the hands of clients that announce lists to its node, and the node's clock. An
-/// announcement takes two seconds.
+/// A node's record and clock. Clients announce lists to the node, and each announcement takes two
+/// seconds.
 struct Node {
     record: NodeRecord,
     now: u64,
@@ -83,7 +83,7 @@ impl Node {
 
     /// `left` is the list that the client had before. `is_present_closed`: it knows that a quorum
     /// of the present list is closed.
-    fn announced(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
+    fn announced_with(&self, list: &str, left: &str, is_present_closed: bool) -> Self {
         let mut node = self.later(2);
         let observation = Observation {
             membership: list.into(),
@@ -95,22 +95,22 @@ impl Node {
         node
     }
 
-    fn told(&self, list: &str) -> Self {
-        self.announced(list, "", false)
+    fn announced(&self, list: &str) -> Self {
+        self.announced_with(list, "", false)
     }
 
-    fn told_closed(&self, list: &str) -> Self {
-        self.announced(list, "", true)
+    fn announced_closed(&self, list: &str) -> Self {
+        self.announced_with(list, "", true)
     }
 
     /// Clients announce the list all the time.
     fn used(&self, list: &str, seconds: u64) -> Self {
-        (0..seconds / 2).fold(self.later(0), |node, _| node.told(list))
+        (0..seconds / 2).fold(self.later(0), |node, _| node.announced(list))
     }
 
     /// Clients make this change, from its beginning to its end.
     fn changed(&self, change: &str) -> Self {
-        self.used(change, 40).told_closed(change)
+        self.used(change, 40).announced_closed(change)
     }
 
     fn progress(&self, list: &str) -> Option<ChangeProgress> {
@@ -118,7 +118,7 @@ impl Node {
         used.map(|used| used.progress)
     }
 
-    fn bar(&self, list: &str) -> Option<MembershipRefusal> {
+    fn refusal(&self, list: &str) -> Option<MembershipRefusal> {
         membership_refusal(&list.into(), &self.record, self.now)
     }
 
@@ -127,7 +127,7 @@ impl Node {
         let clients = [("old", OLD), ("both", BOTH), ("new", NEW)];
         let votes = clients
             .into_iter()
-            .filter(|(_, list)| self.bar(list).is_none());
+            .filter(|(_, list)| self.refusal(list).is_none());
         let votes: Vec<_> = votes.map(|(client, _)| client).collect();
         votes.join(" ")
     }
@@ -137,26 +137,27 @@ impl Node {
 fn a_change_advances_once_clients_of_the_old_list_are_gone() {
     let node = Node::new().used(OLD, 10);
     assert_eq!(node.votes(), "old both new", "it knows of no change");
-    let node = node.told(BOTH).told(OLD);
+    let node = node.announced(BOTH).announced(OLD);
     assert_eq!(node.votes(), "old both");
-    let node = node.used(BOTH, LATELY);
+    let node = node.used(BOTH, IN_USE_SECONDS);
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun));
-    let node = node.told(BOTH);
+    let node = node.announced(BOTH);
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Closed));
     assert_eq!(node.votes(), "both");
-    let node = node.told_closed(BOTH);
+    let node = node.announced_closed(BOTH);
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Done));
     assert_eq!(node.votes(), "both new");
     // A client of the old list comes back late.
-    assert_eq!(node.later(500).told(OLD).told(BOTH).votes(), "both new");
+    assert_eq!(node.later(500).announced(OLD).announced(BOTH).votes(), "both new");
 }
 
-/// The bug: clients of the next list alone had votes, because each quorum of the present one had
-/// one of their nodes, until its clients met the node that had been down.
+/// The bug: clients with only the next list had votes, because that list intersected the incomplete
+/// current list. The lists stopped intersecting once the clients of the current list saw the node
+/// that had been down.
 #[test]
 fn a_change_with_an_unseen_node_never_admits_old_and_new_lists_together() {
     let votes = |node: &Node, lists: &[&str]| {
-        let votes = lists.iter().map(|list| node.bar(list).is_none());
+        let votes = lists.iter().map(|list| node.refusal(list).is_none());
         votes.collect::<Vec<_>>()
     };
     let change = "3 of a b c e ~ > 2 of c e ~";
@@ -167,19 +168,19 @@ fn a_change_with_an_unseen_node_never_admits_old_and_new_lists_together() {
         "2 of c e ~",
         "2 of c d e",
     ];
-    let node = Node::new().told(change);
+    let node = Node::new().announced(change);
     assert_eq!(votes(&node, &lists), [true, true, false, false, false]);
-    // A client that has met other nodes is not known as one of the present list. When the change is
-    // not used, it has votes.
-    let unused = node.later(LATELY + 2);
+    // A client that has seen different nodes is not recognized as a client of the current list. It
+    // has votes once the change is no longer in use.
+    let unused = node.later(IN_USE_SECONDS + 2);
     assert_eq!(votes(&unused, &lists), [true, true, true, false, false]);
-    let closed = node.used(change, LATELY + 2);
+    let closed = node.used(change, IN_USE_SECONDS + 2);
     assert_eq!(votes(&closed, &lists), [false; 5]);
-    let done = closed.told_closed(change);
+    let done = closed.announced_closed(change);
     assert_eq!(votes(&done, &lists), [false, false, false, true, true]);
 
     // A node that cannot be reached is replaced.
-    let replaced = Node::new().told("2 of a b ~ > 2 of a b d");
+    let replaced = Node::new().announced("2 of a b ~ > 2 of a b d");
     let lists = [OLD, "2 of a b ~", "2 of a b d", "2 of a d ~"];
     assert_eq!(votes(&replaced, &lists), [true, true, false, false]);
 }
@@ -187,17 +188,17 @@ fn a_change_with_an_unseen_node_never_admits_old_and_new_lists_together() {
 /// The node may have been wiped, and its record does not show the clients of the list before.
 #[test]
 fn a_recently_announced_change_does_not_advance() {
-    let node = Node::new().told(BOTH).used(BOTH, LATELY);
+    let node = Node::new().announced(BOTH).used(BOTH, IN_USE_SECONDS);
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun));
-    let node = node.told(BOTH);
+    let node = node.announced(BOTH);
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Closed));
 }
 
 #[test]
-fn a_competing_change_blocks_a_change() {
+fn a_change_does_not_close_while_a_competing_list_or_change_is_in_use() {
     for other in ["2 of c d f", "2 of a b c > 2 of c d f", BACK, "2 of a b ~"] {
-        let node = Node::new().told(other).used(BOTH, LATELY);
-        let node = node.told(other).told(BOTH);
+        let node = Node::new().announced(other).used(BOTH, IN_USE_SECONDS);
+        let node = node.announced(other).announced(BOTH);
         assert_eq!(node.progress(BOTH), Some(ChangeProgress::Begun), "{other}");
     }
 }
@@ -205,13 +206,13 @@ fn a_competing_change_blocks_a_change() {
 #[test]
 fn an_abandoned_change_does_not_retire_the_old_list() {
     let node = Node::new().used(BOTH, 10);
-    // Another server is one of its nodes.
+    // The old list, with the server `x` in place of `c`.
     assert_eq!(
-        node.bar("2 of a b x"),
+        node.refusal("2 of a b x"),
         Some(MembershipRefusal::ChangeNotDone)
     );
     let node = node.later(1000);
-    assert_eq!(node.bar("2 of a b x"), None);
+    assert_eq!(node.refusal("2 of a b x"), None);
     assert_eq!(node.votes(), "old both");
 }
 
@@ -219,12 +220,12 @@ fn an_abandoned_change_does_not_retire_the_old_list() {
 fn reverting_a_completed_change_readmits_the_old_list_and_retires_the_new() {
     let done = Node::new().changed(BOTH).later(150);
     assert_eq!(done.votes(), "both new");
-    let back = done.told(BACK);
+    let back = done.announced(BACK);
     assert_eq!(back.votes(), "both new");
     let back = back.used(BACK, 40);
     assert_eq!(back.progress(BACK), Some(ChangeProgress::Closed));
     assert_eq!(back.votes(), "both");
-    let back = back.told_closed(BACK);
+    let back = back.announced_closed(BACK);
     assert_eq!(back.progress(BOTH), None);
     assert_eq!(back.votes(), "old both");
 }
@@ -247,26 +248,26 @@ fn a_change_back_that_nodes_have_missed_never_gives_both_lists_a_quorum() {
                 *node = if i == down {
                     node.later(2)
                 } else {
-                    node.announced(BACK, "", is_closed)
+                    node.announced_with(BACK, "", is_closed)
                 };
             }
         }
         nodes = nodes.map(|node| node.later(150));
         for _ in 0..2 {
-            let old = quorum([0, 1, 2].map(|i| nodes[i].bar(OLD).is_none()));
-            let new = quorum([2, 3, 4].map(|i| nodes[i].bar(NEW).is_none()));
+            let old = quorum([0, 1, 2].map(|i| nodes[i].refusal(OLD).is_none()));
+            let new = quorum([2, 3, 4].map(|i| nodes[i].refusal(NEW).is_none()));
             assert!(!old || !new, "{begun} {closed} {done}");
             in_use += usize::from(old);
-            nodes = nodes.map(|node| node.told(BOTH));
+            nodes = nodes.map(|node| node.announced(BOTH));
         }
     }
     assert!(in_use > 0, "the old list is in use again");
 }
 
-/// The bug: a client that was cut off during a change back went on with the former change by what
-/// it had seen before.
+/// The bug: a client that was cut off while a change was reverted continued the original change,
+/// based on its stale observations.
 #[test]
-fn an_unreachable_node_does_not_count_as_closed() {
+fn a_client_ignores_that_a_node_closed_a_change_while_that_node_is_unreachable() {
     let closed = Node::new().used(BOTH, 40);
     let reading = ClockReading::at(Moment::from_nanos(0), closed.now);
     let mut view = NodeView::new(closed.record, reading, BOTH);
@@ -279,25 +280,25 @@ fn an_unreachable_node_does_not_count_as_closed() {
 #[test]
 fn a_late_client_of_an_earlier_change_does_not_remove_the_next_change() {
     let next = "2 of c d e > 2 of e f g";
-    let second = Node::new().changed(BOTH).told(next);
+    let second = Node::new().changed(BOTH).announced(next);
     assert_eq!(second.votes(), "both new", "they meet the others");
     let second = second.changed(next);
-    assert_eq!(second.bar("2 of e f g"), None);
-    for node in [second.later(0), second.later(400).told(BOTH)] {
+    assert_eq!(second.refusal("2 of e f g"), None);
+    for node in [second.later(0), second.later(400).announced(BOTH)] {
         assert_eq!(node.progress(next), Some(ChangeProgress::Done));
         assert_eq!(node.votes(), "");
     }
 }
 
-/// The bug: the same change began anew for a client that had met fewer nodes, and excluded the
-/// clients of the next list.
+/// The bug: a client that had seen fewer nodes restarted the change, which excluded the clients of
+/// the next list.
 #[test]
 fn a_client_that_has_seen_fewer_nodes_does_not_restart_the_change() {
     for (node, progress) in [
         (Node::new().used(BOTH, 40), ChangeProgress::Closed),
-        (Node::new().changed(BOTH).told(NEW), ChangeProgress::Done),
+        (Node::new().changed(BOTH).announced(NEW), ChangeProgress::Done),
     ] {
-        let met = node.told(PARTLY);
+        let met = node.announced(PARTLY);
         assert_eq!(met.progress(PARTLY), Some(progress));
         assert_eq!(met.votes(), node.votes());
     }
@@ -307,20 +308,20 @@ fn a_client_that_has_seen_fewer_nodes_does_not_restart_the_change() {
 /// a client of the old list that had come too late had votes again.
 #[test]
 fn a_client_that_sees_the_last_node_does_not_restart_the_change() {
-    let done = Node::new().changed(PARTLY).told(NEW);
-    let late = done.later(450).told(OLD).told(NEW);
+    let done = Node::new().changed(PARTLY).announced(NEW);
+    let late = done.later(450).announced(OLD).announced(NEW);
     assert_eq!(late.votes(), "both new");
-    let met = late.told(BOTH);
+    let met = late.announced(BOTH);
     assert_eq!(met.progress(PARTLY), None);
     assert_eq!(met.votes(), "both new");
 }
 
-/// The bug: a change to the list in use that was given up counted as done.
+/// The bug: an abandoned change of the list in use was treated as done.
 #[test]
 fn a_late_client_with_unseen_nodes_does_not_complete_an_abandoned_change() {
     let done = Node::new().changed(BOTH).used(NEW, 150);
     let given_up = done.used("2 of c d e > 2 of d e f", 6).used(NEW, 90);
-    let late = given_up.told("2 of a b c > 2 of d e ~").told(BOTH);
+    let late = given_up.announced("2 of a b c > 2 of d e ~").announced(BOTH);
     assert_eq!(late.used(NEW, 300).votes(), "both new");
 }
 
@@ -342,8 +343,8 @@ fn a_late_announcement_of_a_former_change_does_not_exclude_the_newest_list() {
         .changed(first)
         .changed("2 of e f x > 2 of c d e");
     let given_up = newest.later(100).used("2 of c d e > 2 of e f x", 12);
-    let late = given_up.used(NEW, 290).told(first);
-    assert_eq!(late.used(NEW, 200).bar(NEW), None);
+    let late = given_up.used(NEW, 290).announced(first);
+    assert_eq!(late.used(NEW, 200).refusal(NEW), None);
 }
 
 /// `a` has taken the place of `x` since the first change, and the list with `a` is in use.
@@ -351,9 +352,9 @@ fn a_late_announcement_of_a_former_change_does_not_exclude_the_newest_list() {
 fn a_change_that_resembles_a_completed_one_does_not_inherit_its_progress() {
     let done = Node::new().changed("2 of b c x > 2 of c d e").later(150);
     for back in [done.changed(BACK), done] {
-        let change = back.later(50).used(OLD, 12).told(PARTLY);
+        let change = back.later(50).used(OLD, 12).announced(PARTLY);
         assert_eq!(change.votes(), "old both");
-        assert_eq!(change.told(BOTH).votes(), "old both");
+        assert_eq!(change.announced(BOTH).votes(), "old both");
     }
 }
 
@@ -368,14 +369,14 @@ fn a_membership_change_supersedes_one_that_used_another_node_id() {
         (other, "", Some(MembershipRefusal::Retired)),
         (unseen, "", None),
     ] {
-        let node = Node::new().used(before, 10).announced(BOTH, left, false);
+        let node = Node::new().used(before, 10).announced_with(BOTH, left, false);
         let node = node.changed(BOTH);
         assert_eq!(node.votes(), "both new", "{before}");
         let node = node.later(150);
-        assert_eq!(node.bar("2 of a b x"), late, "{before}");
+        assert_eq!(node.refusal("2 of a b x"), late, "{before}");
         assert_eq!(node.changed(BACK).votes(), "old both", "{before}");
     }
-    let in_use = Node::new().used(BOTH, 40).told(other).told_closed(BOTH);
+    let in_use = Node::new().used(BOTH, 40).announced(other).announced_closed(BOTH);
     assert_eq!(in_use.votes(), "", "clients of the other list may be left");
 }
 
@@ -384,7 +385,7 @@ fn a_membership_change_supersedes_one_that_used_another_node_id() {
 fn a_completed_change_does_not_block_a_server_replacement() {
     let done = Node::new().changed(BOTH).later(500);
     for list in ["2 of c d f", "2 of c d ~", "2 of c d f > 2 of f g h"] {
-        assert_eq!(done.bar(list), None, "{list}");
+        assert_eq!(done.refusal(list), None, "{list}");
     }
 }
 
@@ -393,7 +394,7 @@ fn a_completed_change_does_not_block_a_server_replacement() {
 fn a_change_back_to_the_old_list_with_one_replaced_server_admits_that_list() {
     let done = Node::new().changed("3 of a b c x > 3 of c d e f");
     let back = done.later(150).changed("3 of c d e f > 3 of a b c y");
-    assert_eq!(back.bar("3 of a b c y"), None);
+    assert_eq!(back.refusal("3 of a b c y"), None);
 }
 
 impl Node {
@@ -406,7 +407,7 @@ impl Node {
 
     /// A client announces the list, and that it has met the nodes on it.
     fn introduced(&self, list: &str) -> Self {
-        let mut node = self.told(list);
+        let mut node = self.announced(list);
         let met = KnownPeer {
             first_announced: node.now,
             version: node.record.version(),
@@ -421,7 +422,7 @@ impl Node {
 /// Dead nodes are replaced, and later a node restarts as `x`. The bug: its new id matched the
 /// placeholder of a dead node, so that the next list counted as the former one for good.
 #[test]
-fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
+fn after_dead_nodes_are_removed_a_new_node_id_is_admitted_and_the_old_list_refused() {
     let five = "3 of a b c d e";
     for (former, change, restarted) in [
         (OLD, "2 of a b ~ > 2 of a b d", "2 of a b x"),
@@ -431,10 +432,10 @@ fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
         let done = Node::of_list(former).changed(change).later(100);
         // A late client of the former list may come first.
         for node in [done.introduced(former), done] {
-            let node = node.introduced(restarted).later(100).told(restarted);
-            assert_eq!(node.bar(restarted), None, "{change}");
+            let node = node.introduced(restarted).later(100).announced(restarted);
+            assert_eq!(node.refusal(restarted), None, "{change}");
             assert_eq!(
-                node.bar(former),
+                node.refusal(former),
                 Some(MembershipRefusal::Retired),
                 "{change}"
             );
@@ -448,11 +449,11 @@ fn a_restart_after_a_change_with_dead_nodes_leaves_only_the_former_list_out() {
 fn a_list_with_an_id_that_may_be_the_replaced_dead_node_is_refused_as_retired() {
     let done = Node::of_list(OLD).changed("2 of b y ~ > 2 of b d y");
     let node = done.later(100).introduced("2 of b x y");
-    assert_eq!(node.bar("2 of b x y"), None);
-    assert_eq!(node.bar("2 of b c y"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("2 of b x y"), None);
+    assert_eq!(node.refusal("2 of b c y"), Some(MembershipRefusal::Retired));
 }
 
-/// A released client has announced the list with the restarted node, and was refused.
+/// A client of an earlier version has announced the list with the restarted node, and was refused.
 #[test]
 fn a_list_first_seen_after_a_change_is_not_taken_for_the_retired_list() {
     let change = "2 of a b ~ > 2 of a b d";
@@ -463,18 +464,18 @@ fn a_list_first_seen_after_a_change_is_not_taken_for_the_retired_list() {
         .memberships
         .retain(|list, _| list.next.is_none());
     node.record.memberships.extend(recorded);
-    assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
-    let node = node.told("2 of a b x");
-    assert_eq!(node.bar("2 of a b x"), None);
-    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("2 of a b x"), Some(MembershipRefusal::Retired));
+    let node = node.announced("2 of a b x");
+    assert_eq!(node.refusal("2 of a b x"), None);
+    assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
 }
 
 #[test]
 fn a_node_identifies_the_replaced_dead_node_from_a_peer_record() {
     let change = "2 of a b ~ > 2 of a b d";
-    let node = Node::new().changed(change).later(100).told("2 of a b x");
-    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
-    assert_eq!(node.bar("2 of a b x"), Some(MembershipRefusal::Retired));
+    let node = Node::new().changed(change).later(100).announced("2 of a b x");
+    assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("2 of a b x"), Some(MembershipRefusal::Retired));
     let observation = Observation {
         membership: "2 of a b x".into(),
         peer_records: vec![Node::of_list(OLD).changed(change).record.into()],
@@ -482,8 +483,8 @@ fn a_node_identifies_the_replaced_dead_node_from_a_peer_record() {
     };
     let record = NodeRecord::after_observation(Some(&node.record), &observation);
     let node = Node { record, ..node };
-    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
-    assert_eq!(node.bar("2 of a b x"), None);
+    assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("2 of a b x"), None);
 }
 
 fn is_kept_out(list: &str, nodes: &[&Node]) -> bool {
@@ -498,7 +499,7 @@ fn a_new_subset_with_a_disjoint_quorum_is_excluded() {
         (OLD, "1 of a", true),
         ("2 of a b ~", "1 of a", true),
         (five, OLD, true),
-        // Their quorums meet.
+        // Their quorums intersect.
         (OLD, "2 of a b", false),
         ("3 of a b c", "1 of a", false),
         // Other nodes, or nodes that may be others.
@@ -511,7 +512,7 @@ fn a_new_subset_with_a_disjoint_quorum_is_excluded() {
         (five, "2 of a b c > 2 of a b d", false),
         (OLD, "", false),
     ] {
-        let node = Node::new().told(theirs);
+        let node = Node::new().announced(theirs);
         assert_eq!(is_kept_out(ours, &[&node]), expected, "{theirs}, {ours}");
     }
 }
@@ -519,19 +520,19 @@ fn a_new_subset_with_a_disjoint_quorum_is_excluded() {
 /// The bug: one mistaken client with a longer list locked the others out for eight days.
 #[test]
 fn a_list_excludes_its_subset_only_while_in_use() {
-    let node = Node::new().told(OLD);
-    assert!(is_kept_out("1 of a", &[&node.later(LATELY)]));
-    assert!(!is_kept_out("1 of a", &[&node.later(LATELY + 1)]));
+    let node = Node::new().announced(OLD);
+    assert!(is_kept_out("1 of a", &[&node.later(IN_USE_SECONDS)]));
+    assert!(!is_kept_out("1 of a", &[&node.later(IN_USE_SECONDS + 1)]));
 }
 
 /// The bug: after `a` had restarted as `x`, the list in use counted as new, and as a part of a
 /// later one.
 #[test]
-fn the_list_that_was_in_use_first_has_priority() {
+fn a_subset_is_excluded_only_if_the_longer_list_was_in_use_first() {
     let five = "3 of b c d e x";
-    let part_first = Node::new().told(OLD).told(five);
+    let part_first = Node::new().announced(OLD).announced(five);
     assert!(!is_kept_out("2 of b c x", &[&part_first]));
-    let whole_first = Node::new().told(five).told(OLD);
+    let whole_first = Node::new().announced(five).announced(OLD);
     assert!(is_kept_out("2 of b c x", &[&whole_first]));
 }
 
@@ -539,7 +540,7 @@ fn the_list_that_was_in_use_first_has_priority() {
 #[test]
 fn only_a_recently_restarted_node_accepts_the_list_age_that_a_client_reports() {
     for (since_restart, is_older) in [(2, true), (30, false)] {
-        let mut node = Node::new().later(since_restart).told("1 of a").later(1);
+        let mut node = Node::new().later(since_restart).announced("1 of a").later(1);
         let observation = Observation {
             membership: OLD.into(),
             membership_age: Duration::from_secs(60),
@@ -553,14 +554,14 @@ fn only_a_recently_restarted_node_accepts_the_list_age_that_a_client_reports() {
 #[test]
 fn a_change_may_shrink_the_list_to_a_subset() {
     // `x` has been replaced by `c` before.
-    let three = Node::new().told("2 of a b x").told(OLD);
+    let three = Node::new().announced("2 of a b x").announced(OLD);
     let one = three.changed("2 of a b c > 1 of a");
     assert!(!is_kept_out("1 of a", &[&one]));
     // A node of a list that was given up is free for others.
-    let moved = Node::new().told(OLD).changed(BOTH);
+    let moved = Node::new().announced(OLD).changed(BOTH);
     assert!(!is_kept_out("1 of a", &[&moved]));
     // `c` was down during the change.
-    let missed = Node::new().told("3 of a b c d e");
+    let missed = Node::new().announced("3 of a b c d e");
     let changed = missed.changed("3 of a b d e ~ > 2 of a b ~");
     assert!(!is_kept_out(OLD, &[&changed, &changed, &missed]));
 }
@@ -605,10 +606,10 @@ fn an_unseen_node_of_a_completed_change_is_filled_in_once_the_change_is_unused()
 }
 
 #[test]
-fn only_a_voter_set_of_the_same_size_and_quorum_names_an_unseen_node() {
+fn ids_for_an_unseen_node_come_only_from_lists_of_the_same_size_and_quorum() {
     let change = "2 of a b ~ > 2 of a b d";
     for (former, is_named) in [(OLD, true), ("3 of a b c", false), ("3 of a b c e", false)] {
-        let node = Node::of_list(former).told(change);
+        let node = Node::of_list(former).announced(change);
         let candidates = node.record.candidates_for_unseen(&change.into());
         assert_eq!(!candidates.is_empty(), is_named, "{former}");
     }
@@ -641,9 +642,9 @@ fn the_new_list_is_admitted_if_a_node_gets_a_new_id_after_a_completed_change() {
         ("3 of a b c > 2 of a b c", "2 of a b x"),
         ("2 of a b > 2 of a b c", "2 of a b x > 2 of d e f"),
     ] {
-        let node = Node::new().changed(change).later(1000).told(after_restart);
+        let node = Node::new().changed(change).later(1000).announced(after_restart);
         assert_eq!(node.progress(change), Some(ChangeProgress::Done));
-        assert_eq!(node.bar(after_restart), None, "{change}");
+        assert_eq!(node.refusal(after_restart), None, "{change}");
         // Its clients have votes, so they must block the next change and exclude subsets.
         assert!(!node.record.is_retired(&after_restart.into()), "{change}");
     }
@@ -654,8 +655,8 @@ fn the_new_list_is_admitted_if_a_node_gets_a_new_id_after_a_completed_change() {
 fn a_list_with_a_new_node_id_is_refused_until_an_unfinished_change_expires() {
     let node = Node::new().used("2 of a b c > 2 of a b", 2);
     let refusal = Some(MembershipRefusal::ChangeNotDone);
-    assert_eq!(node.bar("2 of a b x"), refusal);
-    assert_eq!(node.later(1000).bar("2 of a b x"), None);
+    assert_eq!(node.refusal("2 of a b x"), refusal);
+    assert_eq!(node.later(1000).refusal("2 of a b x"), None);
 }
 
 #[test]
@@ -670,7 +671,7 @@ fn a_former_set_stays_retired_although_it_resembles_the_next_one() {
     ] {
         let node = Node::new().changed(change);
         assert_eq!(
-            node.bar(former),
+            node.refusal(former),
             Some(MembershipRefusal::Retired),
             "{change}"
         );
@@ -699,9 +700,9 @@ fn the_latest_list_votes_with_new_ids_and_unseen_nodes() {
         let node = changes
             .iter()
             .fold(Node::new(), |node, change| node.changed(change));
-        assert_eq!(node.bar(client), None, "{changes:?}");
+        assert_eq!(node.refusal(client), None, "{changes:?}");
         assert_eq!(
-            node.bar(retired),
+            node.refusal(retired),
             Some(MembershipRefusal::Retired),
             "{changes:?}"
         );
@@ -712,8 +713,8 @@ fn the_latest_list_votes_with_new_ids_and_unseen_nodes() {
 fn a_list_with_a_node_id_from_before_the_change_is_refused_as_retired() {
     let node = Node::of_list(OLD).later(100).changed("1 of b > 2 of b d e");
     let node = node.introduced("2 of b x ~");
-    assert_eq!(node.bar("2 of b x ~"), None);
-    assert_eq!(node.bar("2 of b c ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("2 of b x ~"), None);
+    assert_eq!(node.refusal("2 of b c ~"), Some(MembershipRefusal::Retired));
 }
 
 /// The retired `b` and `c` restart empty, as `x` and `y`. The bug: a forgotten client passed for the
@@ -721,29 +722,29 @@ fn a_list_with_a_node_id_from_before_the_change_is_refused_as_retired() {
 #[test]
 fn a_retired_list_with_a_raised_quorum_and_new_ids_stays_refused() {
     let node = Node::new().changed("3 of a b c > 2 of a d e");
-    assert_eq!(node.bar("3 of a x y"), Some(MembershipRefusal::Retired));
-    assert_eq!(node.bar("2 of a x ~"), Some(MembershipRefusal::Retired));
-    assert_eq!(node.bar("3 of a d x"), None);
+    assert_eq!(node.refusal("3 of a x y"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("2 of a x ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("3 of a d x"), None);
 }
 
 /// `d` has restarted empty as `x`, and `a` reboots during the rollback.
 #[test]
 fn a_rollback_with_a_new_id_and_an_unseen_node_is_admitted() {
     let node = Node::new().changed("2 of a b c > 2 of a c d");
-    assert_eq!(node.bar("2 of c x ~ > 2 of b c ~"), None);
+    assert_eq!(node.refusal("2 of c x ~ > 2 of b c ~"), None);
 }
 
 #[test]
 fn a_subset_of_a_retired_list_with_new_ids_stays_refused() {
     let node = Node::new().changed("4 of a b c f > 2 of a d e");
-    assert_eq!(node.bar("3 of a x y"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("3 of a x y"), Some(MembershipRefusal::Retired));
 }
 
 #[test]
-fn an_added_node_tells_the_valid_list_from_a_retired_one_of_its_length() {
+fn a_list_with_unseen_nodes_is_admitted_only_if_it_has_the_node_that_a_change_added() {
     let node = Node::new().changed("5 of a b c d e > 3 of a b c d f");
-    assert_eq!(node.bar("3 of a f x ~ ~"), None);
-    assert_eq!(node.bar("3 of a b x ~ ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("3 of a f x ~ ~"), None);
+    assert_eq!(node.refusal("3 of a b x ~ ~"), Some(MembershipRefusal::Retired));
 }
 
 /// The bug: a node that had been out of the list for a while filled in an id from its outdated
@@ -751,18 +752,18 @@ fn an_added_node_tells_the_valid_list_from_a_retired_one_of_its_length() {
 #[test]
 fn an_unseen_node_is_not_filled_in_before_the_client_has_seen_a_quorum() {
     let change = "2 of a b ~ > 2 of a b d";
-    let node = Node::of_list(OLD).changed(change).later(100).told("");
+    let node = Node::of_list(OLD).changed(change).later(100).announced("");
     assert_eq!(node.progress(change), Some(ChangeProgress::Done));
 }
 
 /// `e` dies, and stays in the list during a change, so no client ever announces `2 of a b e`.
 #[test]
-fn a_dead_node_that_a_change_has_kept_is_found_in_the_list_before() {
+fn a_list_with_a_dead_node_is_retired_if_the_second_of_two_changes_replaces_that_node() {
     let node = Node::of_list(OLD).changed("2 of a b c > 2 of b d e");
     let node = node.introduced("2 of b d e");
     let node = node.changed("2 of b d ~ > 2 of a b ~").later(100);
     let node = node.changed("2 of a b ~ > 2 of a b f").later(100);
-    let refusal = node.told("2 of b e ~").bar("2 of a e ~");
+    let refusal = node.announced("2 of b e ~").refusal("2 of a e ~");
     assert_eq!(refusal, Some(MembershipRefusal::Retired));
 }
 
@@ -771,9 +772,9 @@ fn a_dead_node_that_a_change_has_kept_is_found_in_the_list_before() {
 #[test]
 fn a_former_list_is_refused_once_its_quorums_can_miss_those_of_the_latest_list() {
     let node = Node::new().changed("3 of a b c d e > 2 of a b c");
-    assert_eq!(node.bar("3 of a b c d ~"), None);
+    assert_eq!(node.refusal("3 of a b c d ~"), None);
     let node = node.changed("2 of a b c > 3 of a b c f g");
-    assert_eq!(node.bar("3 of a b c d ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("3 of a b c d ~"), Some(MembershipRefusal::Retired));
 }
 
 /// `d` replaces the dead `c`, and `e` replaces `d`. The bug: the second change counted as a
@@ -782,17 +783,17 @@ fn a_former_list_is_refused_once_its_quorums_can_miss_those_of_the_latest_list()
 fn a_second_replacement_does_not_readmit_the_dead_node() {
     let node = Node::of_list(OLD).changed("2 of a b ~ > 2 of a b d");
     let node = node.changed("2 of a b d > 2 of a b e");
-    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
 }
 
 #[test]
-fn an_earlier_change_recorded_late_lifts_no_exclusion() {
+fn an_earlier_change_recorded_late_does_not_readmit_a_retired_list() {
     for late in ["2 of a b x > 2 of a b c", "2 of a b c > 2 of a b f"] {
         let mut node = Node::new().changed(BOTH);
         let other = Node::new().later(100).changed(late);
         node.record.memberships.extend(other.record.memberships);
         assert_eq!(
-            node.bar("2 of a b ~"),
+            node.refusal("2 of a b ~"),
             Some(MembershipRefusal::Retired),
             "{late}"
         );
@@ -804,8 +805,8 @@ fn an_earlier_change_recorded_late_lifts_no_exclusion() {
 /// was left to finish it, and it refused the new list for good.
 #[test]
 fn a_completed_change_stays_completed_when_clients_have_different_unseen_nodes() {
-    let node = Node::new().changed(BOTH).told("2 of d e ~");
-    let node = node.told("2 of a b c > 2 of c d ~");
+    let node = Node::new().changed(BOTH).announced("2 of d e ~");
+    let node = node.announced("2 of a b c > 2 of c d ~");
     assert_eq!(node.used(NEW, 100).votes(), "both new");
 }
 
@@ -814,7 +815,7 @@ fn a_completed_change_stays_completed_when_clients_have_different_unseen_nodes()
 fn many_changes_leave_room_for_the_memberships_in_use() {
     let changes = (0..MEMBERSHIPS_MAX).map(|i| format!("2 of a b n{i} > 2 of a b n{}", i + 1));
     let node = changes.fold(Node::new(), |node, change| node.changed(&change));
-    let node = node.told(OLD).told("2 of a b x");
+    let node = node.announced(OLD).announced("2 of a b x");
     assert!(node.progress(OLD).is_some());
 }
 
@@ -824,20 +825,20 @@ fn many_changes_leave_room_for_the_memberships_in_use() {
 fn reannouncing_a_completed_change_with_an_unseen_node_keeps_it_completed() {
     let node = Node::new().changed("1 of a > 2 of a b c");
     let node = node
-        .told("1 of a > 2 of a b ~")
+        .announced("1 of a > 2 of a b ~")
         .later(100)
-        .told("2 of a c ~");
-    assert_eq!(node.bar("2 of a c ~"), None);
-    assert_eq!(node.bar("1 of a"), Some(MembershipRefusal::Retired));
+        .announced("2 of a c ~");
+    assert_eq!(node.refusal("2 of a c ~"), None);
+    assert_eq!(node.refusal("1 of a"), Some(MembershipRefusal::Retired));
 }
 
 /// The abandoned list has the newest nodes. Its many candidates would crowd the right ones out of
 /// the record.
 #[test]
-fn only_the_lists_that_share_the_most_ids_name_unseen_nodes() {
+fn ids_for_an_unseen_node_come_only_from_the_lists_that_share_the_most_ids() {
     let change = "2 of a b ~ > 2 of a b f";
     let node = Node::of_list(OLD).introduced("2 of b d e");
-    let node = node.changed("2 of b d e > 2 of a b c").told(change);
+    let node = node.changed("2 of b d e > 2 of a b c").announced(change);
     let mut candidates = node.record.candidates_for_unseen(&change.into());
     candidates.dedup();
     assert_eq!(candidates, [["c"]]);
@@ -851,10 +852,10 @@ fn a_replaced_dead_node_stays_excluded_after_a_reverted_change_is_forgotten() {
     let node = node
         .introduced("3 of a b d f")
         .changed("3 of a b d f > 3 of a b c f")
-        .told("3 of a b c f");
+        .announced("3 of a b c f");
     let node = node.later(100).changed("3 of a b f ~ > 3 of a b e f");
-    let node = node.later(100).told("2 of a c");
-    assert_eq!(node.bar("2 of a c"), Some(MembershipRefusal::Retired));
+    let node = node.later(100).announced("2 of a c");
+    assert_eq!(node.refusal("2 of a c"), Some(MembershipRefusal::Retired));
 }
 
 /// `d` replaces `c`, that change is rolled back, and then `c` dies and is replaced. The bug: the
@@ -865,8 +866,8 @@ fn replacing_a_dead_node_after_a_reverted_change_retires_the_restored_list() {
     let node = node
         .introduced("2 of a b d")
         .changed("2 of a b d > 2 of a b c");
-    let node = node.changed("2 of a b ~ > 2 of a b e").later(100).told(OLD);
-    assert_eq!(node.bar(OLD), Some(MembershipRefusal::Retired));
+    let node = node.changed("2 of a b ~ > 2 of a b e").later(100).announced(OLD);
+    assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
 }
 
 const SECOND: u64 = 1_000_000;
@@ -885,8 +886,8 @@ impl Node {
 }
 
 #[test]
-fn a_server_that_has_just_started_knows_memberships_only_until_the_last_announcement() {
-    let node = Node::new().told(OLD).later(1000);
+fn memberships_on_a_just_started_server_are_judged_as_of_the_last_announcement() {
+    let node = Node::new().announced(OLD).later(1000);
     for (uptime, until) in [
         (
             Some(ALL_CLIENTS_OBSERVE_WITHIN),
@@ -903,8 +904,8 @@ fn a_server_that_has_just_started_knows_memberships_only_until_the_last_announce
 #[test]
 fn a_membership_inherits_the_age_of_its_predecessor() {
     for (predecessor, left) in [("2 of a b ~", ""), ("2 of a b x", "2 of a b x")] {
-        let before = Node::new().told(predecessor);
-        let after = before.announced(OLD, left, false);
+        let before = Node::new().announced(predecessor);
+        let after = before.announced_with(OLD, left, false);
         assert_eq!(
             after.usage(OLD).first_announced,
             before.now,
@@ -915,9 +916,9 @@ fn a_membership_inherits_the_age_of_its_predecessor() {
 
 #[test]
 fn only_a_pause_in_its_announcements_resets_the_age_of_a_voter_set() {
-    let first = Node::new().told(OLD);
-    assert_eq!(first.told(OLD).usage(OLD).first_announced, first.now);
-    let resumed = first.later(100).told(OLD);
+    let first = Node::new().announced(OLD);
+    assert_eq!(first.announced(OLD).usage(OLD).first_announced, first.now);
+    let resumed = first.later(100).announced(OLD);
     assert_eq!(resumed.usage(OLD).first_announced, resumed.now);
 }
 
@@ -942,7 +943,7 @@ fn closed_changes_are_evicted_only_beyond_three_quarters_of_the_record() {
     let reserved = MEMBERSHIPS_MAX * 3 / 4;
     let changes = (0..reserved).map(|i| format!("2 of a b n{i} > 2 of a b n{}", i + 1));
     let node = changes.fold(Node::new(), |node, change| node.changed(&change));
-    let node = (0..MEMBERSHIPS_MAX).fold(node, |node, i| node.told(&format!("1 of x{i}")));
+    let node = (0..MEMBERSHIPS_MAX).fold(node, |node, i| node.announced(&format!("1 of x{i}")));
     let closed = node
         .record
         .memberships
@@ -953,7 +954,7 @@ fn closed_changes_are_evicted_only_beyond_three_quarters_of_the_record() {
 
 #[test]
 fn a_change_closes_only_once_its_age_and_the_uptime_exceed_the_in_use_period() {
-    let begun = Node::new().told(BOTH);
+    let begun = Node::new().announced(BOTH);
     let period = begun.record.membership_in_use_period();
     let longer = period + Duration::from_micros(1);
     for (age, uptime, progress) in [
@@ -973,15 +974,15 @@ fn a_change_closes_only_once_its_age_and_the_uptime_exceed_the_in_use_period() {
 #[test]
 fn an_abandoned_change_to_the_same_list_is_done_only_when_our_change_is_done() {
     let abandoned = "2 of a b x > 2 of c d e";
-    let closed = Node::new().told(abandoned).later(100).used(BOTH, 40);
+    let closed = Node::new().announced(abandoned).later(100).used(BOTH, 40);
     assert_eq!(closed.progress(abandoned), Some(ChangeProgress::Begun));
-    let done = closed.told_closed(BOTH);
+    let done = closed.announced_closed(BOTH);
     assert_eq!(done.progress(abandoned), Some(ChangeProgress::Done));
 }
 
 #[test]
 fn closing_a_change_keeps_the_entry_of_its_next_list() {
-    let before = Node::new().told(NEW);
+    let before = Node::new().announced(NEW);
     assert_eq!(before.changed(BOTH).usage(NEW), before.usage(NEW));
 }
 
@@ -989,11 +990,11 @@ fn closing_a_change_keeps_the_entry_of_its_next_list() {
 fn a_change_does_not_supersede_another_that_began_at_the_same_time() {
     let node = Node::new().changed("1 of a > 2 of a b c");
     let mut node = node.changed("2 of a b c > 3 of a b c d e");
-    assert_eq!(node.bar("3 of a d e ~ ~"), None);
+    assert_eq!(node.refusal("3 of a d e ~ ~"), None);
     for used in node.record.memberships.values_mut() {
         used.first_announced = 0;
     }
-    assert_eq!(node.bar("3 of a d e ~ ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(node.refusal("3 of a d e ~ ~"), Some(MembershipRefusal::Retired));
 }
 
 #[test]
@@ -1004,7 +1005,7 @@ fn a_subset_inherits_priority_only_from_a_list_of_its_size_with_most_of_its_node
         ("3 of a b x y", true),
         ("3 of a b c x y", true),
     ] {
-        let node = Node::new().told(earlier).told("4 of a b c d e f g");
+        let node = Node::new().announced(earlier).announced("4 of a b c d e f g");
         assert_eq!(
             is_kept_out("3 of a b c d", &[&node]),
             is_excluded,
@@ -1015,10 +1016,10 @@ fn a_subset_inherits_priority_only_from_a_list_of_its_size_with_most_of_its_node
 
 /// Six ids are candidates for four unseen nodes, which makes 15 combinations.
 #[test]
-fn the_completions_of_a_change_fill_at_most_half_of_the_record() {
+fn changes_with_guessed_ids_for_unseen_nodes_fill_at_most_half_of_the_record() {
     let node = Node::of_list("5 of a b c d e f g h i");
     let node = node.changed("5 of a b c x y ~ ~ ~ ~ > 2 of a b c");
-    let node = node.later(100).told(OLD);
+    let node = node.later(100).announced(OLD);
     let changes = node
         .record
         .memberships
@@ -1031,14 +1032,14 @@ fn the_completions_of_a_change_fill_at_most_half_of_the_record() {
 fn an_unseen_node_is_not_guessed_if_the_complete_change_is_recorded() {
     let incomplete = "2 of b y ~ > 2 of b d y";
     let node = Node::of_list(OLD).changed("2 of b y z > 2 of b d y");
-    let node = node.told(incomplete).later(100).told("2 of b d y");
+    let node = node.announced(incomplete).later(100).announced("2 of b d y");
     assert_eq!(node.progress(incomplete), None);
     assert_eq!(node.progress("2 of b c y > 2 of b d y"), None);
 }
 
 /// `d` has replaced `c`, and then a change begins with one unseen node.
 #[test]
-fn an_older_list_names_an_unseen_node_only_if_it_was_announced_again_and_is_not_retired() {
+fn an_older_list_supplies_an_unseen_nodes_id_only_if_reannounced_and_not_retired() {
     let change = "2 of a b ~ > 2 of a b e";
     let replacement = "2 of a b c > 2 of a b d";
     let node = Node::of_list(OLD).introduced("2 of a b d");
@@ -1049,11 +1050,11 @@ fn an_older_list_names_an_unseen_node_only_if_it_was_announced_again_and_is_not_
     for (case, node, is_candidate) in [
         ("not announced again", node.later(0), false),
         ("announced together with d", simultaneous, false),
-        ("announced again", node.told(OLD), true),
-        ("in an open change", node.told(replacement), true),
-        ("retired", node.changed(replacement).told(OLD), false),
+        ("announced again", node.announced(OLD), true),
+        ("in an open change", node.announced(replacement), true),
+        ("retired", node.changed(replacement).announced(OLD), false),
     ] {
-        let record = node.told(change).record;
+        let record = node.announced(change).record;
         let ids = record.candidates_for_unseen(&change.into()).concat();
         assert_eq!(ids.iter().any(|id| *id == "c"), is_candidate, "{case}");
     }
@@ -1062,7 +1063,7 @@ fn an_older_list_names_an_unseen_node_only_if_it_was_announced_again_and_is_not_
 #[test]
 fn two_unseen_nodes_are_filled_in_with_different_ids() {
     let node = Node::of_list("3 of a b c d e").changed("3 of a b c ~ ~ > 2 of a b c");
-    let record = node.later(100).told(OLD).record;
+    let record = node.later(100).announced(OLD).record;
     let changes = record.memberships.keys().filter(|list| list.next.is_some());
     let changes: Vec<_> = changes.map(Membership::to_string).collect();
     assert_eq!(changes, ["3 of a b c d e > 2 of a b c"]);

@@ -3,7 +3,7 @@ use super::*;
 
 const S: u64 = 1_000_000;
 
-/// For all tests.
+/// Helpers shared by all tests of this crate.
 impl Durability {
     pub(crate) const FULL: Self = Self {
         syncs_every_write: true,
@@ -25,7 +25,7 @@ const REWRITTEN: Durability = Durability {
     ..Durability::FULL
 };
 
-/// For all tests.
+/// Helpers shared by all tests of this crate.
 impl Observation<'static> {
     /// A client with leases of 20 s sees a server that keeps every write.
     pub(crate) fn of_durable(now: u64) -> Self {
@@ -65,7 +65,7 @@ impl NodeRecord {
         Self::after_observation(Some(self), observation)
     }
 
-    /// Since when the memory is unbroken, in seconds, and why not for longer.
+    /// Since when the node's state is intact, in seconds, and the kind of its last state loss.
     fn memory(&self) -> (u64, StateLoss) {
         (self.intact_since / S, self.state_loss)
     }
@@ -147,7 +147,7 @@ fn a_promotion_is_a_state_loss_but_attaching_a_replica_is_not() {
         };
         let record = durable().then(&observation);
         assert_eq!(record.memory(), memory, "{was_replica} {run}");
-        // The same promotion breaks memory only once.
+        // The same promotion is recorded as a state loss only once.
         observation.now = 60 * S;
         assert_eq!(record.then(&observation).memory(), memory);
     }
@@ -165,9 +165,9 @@ fn writes_missing_on_a_promoted_replica_are_not_a_rollback() {
     let promoted = durable().then(&observation);
     observation.now = 60 * S;
     observation.missing_versions = vec![change("r1", 6)];
-    let told = promoted.then(&observation);
-    assert_eq!(told.memory(), (60, StateLoss::Promoted));
-    // Another process of it may have loaded anything.
+    let updated = promoted.then(&observation);
+    assert_eq!(updated.memory(), (60, StateLoss::Promoted));
+    // After another restart, the server may have loaded a backup.
     observation.run_id = "r3";
     assert_eq!(
         promoted.then(&observation).state_loss,
@@ -216,7 +216,7 @@ fn recorded_times_are_clamped_after_the_clock_is_set_back() {
     observation.now = 5 * S;
     let record = old.then(&observation);
     assert_eq!(record.intact_since, 5 * S);
-    let announced = record.announced_ttls.values().map(|told| told.last);
+    let announced = record.announced_ttls.values().map(|times| times.last);
     let lists = record.memberships.values().map(|list| list.last_announced);
     let met = record.peers.values().map(|met| met.first_announced);
     let times = announced
@@ -266,12 +266,12 @@ fn an_announced_max_ttl_is_kept_until_its_leases_have_expired() {
     }
 }
 
-/// The bug: a client that was up to 2.5 s older than the first that announced a `max_ttl` was
-/// written down as no older. It may have taken such a lease, while this node was away, before
-/// another node was wiped; the length then seemed to be announced after the wipe, by more than the
-/// margin of 2 s, and did not count for the quarantine.
+/// The bug: the record ignored a client's age if that client was at most 2.5 s older than the first
+/// to announce the same `max_ttl`. The older client may have acquired a lease while this node was
+/// unreachable, and before another node was wiped. Its `max_ttl` then seemed to be announced more
+/// than the margin of 2 s after the wipe, so the quarantine ignored it.
 #[test]
-fn an_announced_max_ttl_dates_from_its_oldest_client() {
+fn the_first_announcement_of_a_max_ttl_is_backdated_to_the_start_of_its_oldest_client() {
     // The second difference is drift, and not written.
     for (age, first) in [(4_400, 12 * S - 4_400_000), (2_400, 10 * S)] {
         let older = Observation {
@@ -314,10 +314,10 @@ fn record_size_is_bounded() {
 }
 
 #[test]
-fn a_list_announced_after_a_gap_starts_a_new_usage_period() {
+fn a_gap_in_announcements_longer_than_the_shortest_quarantine_resets_a_lists_age() {
     let first = |record: &NodeRecord, seconds| {
-        let told = record.then(&announcement(seconds, "2 of n b c"));
-        told.list("2 of n b c").first_announced / S
+        let updated = record.then(&announcement(seconds, "2 of n b c"));
+        updated.list("2 of n b c").first_announced / S
     };
     let begun = durable().then(&announcement(20, "2 of n b c"));
     assert_eq!(first(&begun, 42), 20, "a gap of 22 s");
@@ -333,12 +333,12 @@ fn a_list_announced_after_a_gap_starts_a_new_usage_period() {
 #[test]
 fn a_complete_list_replaces_its_incomplete_form_in_the_record() {
     let lists = [(20, "2 of n b ~"), (21, "2 of n d ~"), (22, "2 of n b c")];
-    let told = lists.into_iter().fold(durable(), |old, (seconds, list)| {
+    let updated = lists.into_iter().fold(durable(), |old, (seconds, list)| {
         old.then(&announcement(seconds, list))
     });
-    let left = told.memberships.keys().map(ToString::to_string);
+    let left = updated.memberships.keys().map(ToString::to_string);
     assert_eq!(left.collect::<Vec<_>>(), ["2 of n b c", "2 of n d ~"]);
-    assert_eq!(told.list("2 of n b c").first_announced, 20 * S);
+    assert_eq!(updated.list("2 of n b c").first_announced, 20 * S);
 }
 
 /// A node has restarted, and clients see its new id one after the other. The bug: each client that
@@ -377,7 +377,7 @@ fn a_list_stays_marked_as_left_until_it_is_used_again() {
 /// A monitor that listed only one node announced `1 of n`, and its own `max_ttl`. The next job
 /// mistook the other nodes for new servers, and counted none of their votes.
 #[test]
-fn a_monitoring_client_records_only_node_facts() {
+fn a_read_only_client_records_a_restart_but_announces_nothing() {
     let clock = ClockOffset {
         at: 1,
         least: 2,
@@ -389,7 +389,7 @@ fn a_monitoring_client_records_only_node_facts() {
         ..announcement(10, "2 of b c n")
     };
     let old = NodeRecord::after_observation(None, &job);
-    let mut looks = Observation {
+    let mut read_only = Observation {
         is_read_only: true,
         max_ttl: ttl(60),
         previous_membership: "2 of b c n".into(),
@@ -397,13 +397,13 @@ fn a_monitoring_client_records_only_node_facts() {
         clock_offsets: vec![("x".to_owned(), clock)],
         ..announcement(20, "1 of n")
     };
-    assert_eq!(old.then(&looks), old);
+    assert_eq!(old.then(&read_only), old);
 
-    looks.run_id = "r2";
-    looks.durability = WEAK;
-    let restarted = old.then(&looks);
+    read_only.run_id = "r2";
+    read_only.durability = WEAK;
+    let restarted = old.then(&read_only);
     assert_eq!(restarted.memory(), (20, StateLoss::Restarted));
-    let told = |record: &NodeRecord| {
+    let announcements = |record: &NodeRecord| {
         let NodeRecord {
             announced_ttls: announced,
             memberships: lists,
@@ -413,12 +413,12 @@ fn a_monitoring_client_records_only_node_facts() {
         } = record.clone();
         (announced, lists, met, clocks)
     };
-    assert_eq!(told(&restarted), told(&old));
+    assert_eq!(announcements(&restarted), announcements(&old));
 
     // Stale announcements still expire, so that this client sees the same record as other clients
     // will.
-    looks.now = 60 * S;
-    assert!(old.then(&looks).announced_ttls.is_empty());
+    read_only.now = 60 * S;
+    assert!(old.then(&read_only).announced_ttls.is_empty());
 }
 
 #[test]
@@ -435,12 +435,12 @@ fn unchanged_observation_skips_record_write() {
 }
 
 proptest::proptest! {
-    /// In any order of events, memory begins at a break or stays, and never begins before the
-    /// record was made or after now.
+    /// In any order of events, `intact_since` either stays or moves to the time of the observation.
+    /// It is never before the record's creation or in the future.
     #[test]
-    fn intact_since_only_moves_forward(looks in proptest::collection::vec((1u64..9, 0usize..3, 0usize..4, proptest::bool::ANY), 1..20)) {
+    fn intact_since_only_moves_forward(observations in proptest::collection::vec((1u64..9, 0usize..3, 0usize..4, proptest::bool::ANY), 1..20)) {
         let (mut now, mut old) = (10, None);
-        for (pause, run, kind, was_replica) in looks {
+        for (pause, run, kind, was_replica) in observations {
             now += pause;
             let run = ["r1", "r2", "r3"][run];
             let durability = [Durability::FULL, WEAK, REWRITING, REWRITTEN][kind];

@@ -2,8 +2,8 @@ use super::*;
 use crate::types::Moment;
 use crate::{ClockReading, NodeRecord};
 
-/// The bug: after a `FLUSHALL` on all nodes, "another client uses other nodes" until the list that
-/// a client had announced before it knew their new ids was over.
+/// The bug: after a `FLUSHALL` on all nodes, a client reported "another client uses other nodes"
+/// until the list with the nodes' former ids had expired.
 #[test]
 fn a_list_without_the_current_id_of_a_node_is_not_reported_as_conflicting() {
     let misses = |list: &str| {

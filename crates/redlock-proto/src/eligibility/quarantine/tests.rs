@@ -6,13 +6,13 @@ use super::super::node_record::{AnnouncementTimes, KnownPeer};
 use super::*;
 use crate::{ClockOffset, Drift, Quorum, observation_interval};
 
-/// For all tests.
+/// Helpers shared by all tests of this crate.
 impl NodeView {
-    /// The state of a client that has announced `told` at this clock reading.
+    /// The state of a client that has announced `announced` at this clock reading.
     pub(crate) fn new(
         record: NodeRecord,
         reading: ClockReading,
-        told: impl Into<Membership>,
+        announced: impl Into<Membership>,
     ) -> Self {
         Self {
             record: record.into(),
@@ -20,7 +20,7 @@ impl NodeView {
             reading,
             uptime: None,
             is_up: true,
-            announced_membership: told.into(),
+            announced_membership: announced.into(),
             is_excluded: false,
             replaced_at: None,
             was_flushed: false,
@@ -55,7 +55,7 @@ fn used(first: u64, last: u64) -> MembershipUsage {
     }
 }
 
-fn told(first: u64, last: u64) -> AnnouncementTimes {
+fn announcement_times(first: u64, last: u64) -> AnnouncementTimes {
     let MembershipUsage {
         first_announced: first,
         last_announced: last,
@@ -64,13 +64,13 @@ fn told(first: u64, last: u64) -> AnnouncementTimes {
     AnnouncementTimes { first, last }
 }
 
-/// A node that was observed at 100 s of our clock, whose memory is unbroken since `whole`, and to
-/// which leases of 20 s were announced long ago.
-fn node(id: &str, whole: u64) -> NodeView {
+/// A node that was observed at 100 s of our clock, whose state is intact since `intact_since`, and
+/// to which leases of 20 s were announced long ago.
+fn node(id: &str, intact_since: u64) -> NodeView {
     let record = NodeRecord {
         id: id.into(),
-        intact_since: clock(whole),
-        announced_ttls: BTreeMap::from([(20_000, told(0, 100))]),
+        intact_since: clock(intact_since),
+        announced_ttls: BTreeMap::from([(20_000, announcement_times(0, 100))]),
         memberships: BTreeMap::from([("2 of a b c".into(), used(0, 100))]),
         ..NodeRecord::default()
     };
@@ -116,7 +116,7 @@ fn quarantine_lasts_for_max_ttl_plus_drift_and_margin() {
     assert_eq!(judged_by(off, |_| ()), None);
 }
 
-/// A newcomer starts servers on this machine, and a client some seconds later.
+/// A new user starts servers on this machine, and a client some seconds later.
 #[test]
 fn quarantine_of_an_unused_node_counts_from_its_start_only_if_all_nodes_are_local() {
     for (are_here, until) in [(true, 114), (false, 123)] {
@@ -133,12 +133,12 @@ fn quarantine_of_an_unused_node_counts_from_its_start_only_if_all_nodes_are_loca
 }
 
 #[test]
-fn longest_ttl_on_any_node_applies_unless_announced_after_the_state_loss() {
+fn quarantine_uses_the_longest_ttl_on_any_node_unless_announced_after_the_state_loss() {
     for (first, end) in [(92, 90 + 68), (93, 114)] {
         let longer = until(|known| {
             known[0] = node("a", 90);
             let announced = &mut known[2].record_mut().announced_ttls;
-            announced.insert(60_000, told(first, 100));
+            announced.insert(60_000, announcement_times(first, 100));
         });
         assert_eq!(longer, Some(end), "announced at {first} s");
     }
@@ -149,7 +149,7 @@ fn longest_ttl_on_any_node_applies_unless_announced_after_the_state_loss() {
 /// announcement is too late to count.
 #[test]
 fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
-    for announced in [BTreeMap::new(), BTreeMap::from([(20_000, told(93, 100))])] {
+    for announced in [BTreeMap::new(), BTreeMap::from([(20_000, announcement_times(93, 100))])] {
         let observed_at = until(|known| {
             known[0] = node("a", 90);
             for known in known {
@@ -188,7 +188,8 @@ fn eviction_quarantines_a_node_unless_allowed() {
     assert_eq!(allowed, Some((24, QuarantineCause::Evicted)));
 }
 
-/// The bug: "it is new or has lost its data" of a node whose record was evicted with the locks.
+/// The bug: a node whose record was evicted with the locks was reported as "it is new or has lost
+/// its data".
 #[test]
 fn a_node_whose_record_was_evicted_is_quarantined_with_eviction_as_the_cause() {
     let evicted = judged(|known| {
@@ -232,7 +233,7 @@ const WITH: &str = "2 of b c d";
 const WITHOUT: &str = "2 of a b c";
 
 #[test]
-fn a_joining_node_waits_until_lists_without_it_are_unused() {
+fn a_joining_node_is_quarantined_until_lists_without_it_are_unused() {
     // The quarantine ends two and a half intervals of 2.5 s, and 24 s, after the last use without
     // `d`; at the earliest 24 s after the others were first announced to `d`.
     let without = [(WITHOUT, used(0, 80))];
@@ -250,7 +251,7 @@ fn a_later_list_does_not_quarantine_established_nodes() {
         ..used(0, 98)
     };
     for (lists, end) in [
-        // Theirs is later.
+        // The list without `d` was announced later.
         (vec![(WITH, used(0, 100)), (WITHOUT, used(50, 100))], None),
         (
             vec![(WITHOUT, used(0, 100)), (WITH, used(50, 100))],
@@ -267,7 +268,7 @@ fn a_later_list_does_not_quarantine_established_nodes() {
             vec![(WITH, used(0, 100)), ("2 of a x y", used(0, 100))],
             None,
         ),
-        // The leases of a list that was left may live.
+        // Leases may still be valid after a client has left their list.
         (vec![(WITHOUT, left)], Some(128)),
         // The unseen node of an incomplete list may be `d`; `x` is a different node.
         (vec![("2 of b c ~", used(0, 100))], None),
@@ -278,17 +279,17 @@ fn a_later_list_does_not_quarantine_established_nodes() {
 }
 
 #[test]
-fn a_node_counts_as_announced_once_all_reachable_peers_were_told_a_list_with_it() {
-    for (told, is_up, expected) in [
+fn a_node_is_fully_announced_once_every_reachable_peer_has_received_a_list_with_it() {
+    for (announced, is_up, expected) in [
         (WITHOUT, true, true),
         ("2 of b c ~", true, false),
         // The client cannot announce itself to a node that is down.
         ("", false, true),
     ] {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
-        known[2].announced_membership = told.into();
+        known[2].announced_membership = announced.into();
         known[2].is_up = is_up;
-        assert_eq!(is_announced_to_all(0, &known.map(Some)), expected, "{told}");
+        assert_eq!(is_announced_to_all(0, &known.map(Some)), expected, "{announced}");
     }
     assert!(!is_announced_to_all(0, &[None, None, None]));
 }
@@ -320,18 +321,18 @@ fn the_observation_interval_is_an_eighth_of_the_ttl_within_fixed_bounds() {
 #[test]
 fn an_intersecting_list_causes_no_quarantine() {
     let both = "2 of a b c > 2 of b c d";
-    for (told, end) in [(both, None), (WITH, Some(130))] {
+    for (announced, end) in [(both, None), (WITH, Some(130))] {
         let until = until(|known| {
             known[0] = node("d", 0);
             for other in &mut known[1..] {
-                other.announced_membership = told.into();
+                other.announced_membership = announced.into();
                 other
                     .record_mut()
                     .memberships
                     .insert(both.into(), used(90, 100));
             }
         });
-        assert_eq!(until, end, "{told}");
+        assert_eq!(until, end, "{announced}");
     }
 }
 
@@ -378,7 +379,7 @@ fn without_the_restart_guard_even_an_unobserved_node_votes() {
 /// The clock of `a` has gained 5 s on that of `c`. If `b` has kept pace with `a`, then `c` was set
 /// back. If `b` has gained on `a` by more than the allowed drift, both may have jumped.
 #[test]
-fn only_a_peer_within_the_allowed_drift_vouches_for_a_clock() {
+fn a_clock_jump_is_ruled_out_only_by_a_peer_whose_offset_stayed_within_the_drift() {
     // The readings are exact to a microsecond.
     for (former_lead_over_b, has_jumped) in [(1, false), (2, true)] {
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));

@@ -115,7 +115,7 @@ fn only_changed_fields_are_written() {
 }
 
 #[test]
-fn a_partial_record_counts_as_missing() {
+fn a_record_that_lacks_a_required_field_decodes_as_no_record() {
     for name in [
         "id",
         "sequence",
@@ -135,7 +135,7 @@ fn a_partial_record_counts_as_missing() {
 
 /// A write removes the known optional fields that the new record lacks, and no other field.
 #[test]
-fn optional_fields_are_known_and_those_of_other_versions_are_not() {
+fn only_optional_fields_of_this_version_are_recognized_as_removable() {
     let required = encode_record(&NodeRecord::default());
     for name in encode_record(&full()).keys() {
         let is_optional = !required.contains_key(name);
@@ -145,7 +145,7 @@ fn optional_fields_are_known_and_those_of_other_versions_are_not() {
 }
 
 #[test]
-fn each_state_loss_has_its_name_of_format_1() {
+fn each_kind_of_state_loss_round_trips_through_its_name_in_record_format_1() {
     for (loss, name) in [
         (StateLoss::NoRecord, "made"),
         (StateLoss::Restarted, "restarted"),

@@ -137,7 +137,7 @@ fn a_rolled_back_record_starts_one_quarantine() {
 /// A cluster moves the key of a lock to another master, and the migration is then aborted. The bug:
 /// the node voted again at once, and granted the lock a second time.
 #[test]
-fn an_aborted_migration_starts_a_quarantine() {
+fn an_aborted_cluster_slot_migration_starts_a_quarantine() {
     let (mut client, mut servers) = running();
     servers[0].storage.slot = Some(SlotState::Migrating);
     client.observe_all(&mut servers, at(2));
@@ -162,7 +162,7 @@ fn the_recorded_eviction_count_is_kept_if_the_server_reports_none() {
 }
 
 #[test]
-fn a_server_without_an_identity_never_counts_as_unused() {
+fn a_server_without_an_identity_is_never_recorded_as_unused() {
     let mut server = server_without_identity(1);
     server.storage.looks_unused = true;
     let _ = client_allowing_lost_writes(1, at(0)).observe(0, &mut server, at(0));
@@ -188,7 +188,7 @@ fn recorded_run_id_and_durability_are_kept_if_the_server_reports_no_identity() {
 }
 
 #[test]
-fn two_names_with_one_record_are_one_server() {
+fn a_second_address_that_leads_to_the_same_record_is_closed_as_a_duplicate() {
     for identities in [[false, false], [true, false], [false, true]] {
         let mut client = client_allowing_lost_writes(2, at(0));
         let mut server = Server::declared_new(1);
@@ -202,9 +202,10 @@ fn two_names_with_one_record_are_one_server() {
     }
 }
 
-/// Both names find the server empty, and draw different ids. The second write conflicts.
+/// The connections to both addresses find the server empty, and draw different ids. The second
+/// write conflicts.
 #[test]
-fn two_names_that_race_to_create_the_record_are_one_server() {
+fn a_second_address_that_loses_the_race_to_create_the_record_is_closed_as_a_duplicate() {
     let mut client = client_allowing_lost_writes(2, at(0));
     let mut server = server_without_identity(1);
     let second = main_connection(1);

@@ -151,7 +151,7 @@ fn a_late_observation_does_not_replace_a_newer_one() {
 }
 
 #[test]
-fn only_the_observed_process_votes() {
+fn votes_of_the_former_server_process_are_refused_once_a_restart_is_observed() {
     let (mut client, [mut server]) = running();
     let old = server.process.clone();
     server.restart(at(1));
@@ -168,7 +168,7 @@ fn only_the_observed_process_votes() {
 }
 
 #[test]
-fn a_connection_that_outlives_its_process_is_closed() {
+fn a_connection_is_closed_if_the_server_process_behind_it_changes() {
     let changed = Action::Close(CloseReason::ProcessChanged);
     let (mut client, [mut server]) = running();
     let id = main_connection(0);
@@ -190,7 +190,7 @@ fn a_connection_that_outlives_its_process_is_closed() {
 }
 
 #[test]
-fn a_node_that_refuses_observations_is_down_and_votes_until_its_observation_is_stale() {
+fn a_failed_observation_marks_a_node_down_but_it_votes_until_the_last_one_is_stale() {
     let (mut client, [server]) = running();
     let id = main_connection(0);
     let _ = client.feed(id, Event::Timer, at(2));
@@ -288,7 +288,7 @@ fn the_probe_plan_after_a_reconnect_depends_on_when_the_server_restarted() {
 }
 
 #[test]
-fn an_address_with_several_masters_needs_three_clean_probes() {
+fn an_address_that_led_to_several_masters_is_refused_until_three_probes_find_only_one() {
     let id = main_connection(0);
     let mut server = Server::declared_new(1);
     let mut client = Client::new(settings(1), at(0));
@@ -338,7 +338,7 @@ fn a_clock_jump_is_published_and_triggers_a_check_of_all_leases_and_nodes() {
 }
 
 #[test]
-fn a_grant_with_a_slow_clock_reading_does_not_count() {
+fn a_grant_is_refused_if_its_clock_reading_took_longer_than_the_node_timeout() {
     let (client, [server]) = running();
     let timeout = settings(1).node_timeout;
     let refusal = |round_trip| {
@@ -540,7 +540,7 @@ fn an_attempt_waits_for_delayed_grants_only_if_it_needs_them() {
 }
 
 #[test]
-fn our_wall_clock_is_confirmed_by_a_quorum_and_rejected_by_the_median() {
+fn a_skewed_client_clock_is_rejected_only_while_a_quorum_of_nodes_is_connected() {
     let (mut client, _) = running::<3>();
     let check = |client: &Client, ours| {
         let skew = Duration::from_secs(2);
@@ -650,7 +650,7 @@ fn a_client_adopts_the_id_of_an_unreachable_node_once_no_lease_can_rely_on_it() 
 }
 
 #[test]
-fn other_clients_are_checked_once_the_complete_membership_is_announced() {
+fn the_check_for_conflicting_clients_is_pending_until_our_complete_list_is_announced() {
     let mut servers = [1, 2, 3].map(Server::declared_new);
     let mut client = Client::new(settings(3), at(0));
     let pending = [0, 1, 2, 0].map(|node| {
@@ -664,7 +664,7 @@ fn other_clients_are_checked_once_the_complete_membership_is_announced() {
 }
 
 #[test]
-fn monitoring_distinguishes_our_list_from_a_later_one() {
+fn a_snapshot_reports_our_list_and_a_later_conflicting_list_with_their_ages() {
     let (mut first, mut servers) = running::<3>();
     let mut others = [1, 8, 9].map(Server::declared_new);
     others[0] = servers[0].clone();

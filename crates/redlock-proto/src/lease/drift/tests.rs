@@ -12,13 +12,13 @@ impl Hash for Drift {
     }
 }
 
-/// For all tests.
+/// Helpers shared by all tests of this crate.
 impl Drift {
     pub(crate) const USUAL: Self = Self {
         factor: 0.01,
         floor: Duration::from_millis(2),
     };
-    /// Clocks run alike.
+    /// All clocks run at the same rate.
     pub(crate) const NONE: Self = Self {
         factor: 0.0,
         floor: Duration::ZERO,
@@ -30,7 +30,7 @@ fn ttl(ms: u64) -> Ttl {
 }
 
 #[test]
-fn drift_matches_known_values() {
+fn the_default_drift_is_one_percent_of_the_ttl_plus_2_ms() {
     for (ms, drift_us) in [
         (10, 2_100),
         (1_000, 12_000),

@@ -11,7 +11,7 @@ fn proposal_is_the_clock_or_exceeds_the_highest_seen_token() {
 }
 
 #[test]
-fn nothing_above_2_to_the_52_is_ever_sent() {
+fn a_fencing_token_above_2_to_the_52_is_an_error() {
     assert_eq!(propose_token(TOKEN_MAX, 0), Ok(TOKEN_MAX));
     assert!(propose_token(TOKEN_MAX + 1, 0).is_err());
     assert!(propose_token(1, TOKEN_MAX).is_err());

@@ -45,7 +45,7 @@ fn only_a_node_with_an_unknown_vote_is_retried_and_gets_the_remaining_time() {
 }
 
 #[test]
-fn retries_end_at_the_deadline_or_the_expiry_but_last_a_node_timeout() {
+fn retries_end_at_the_deadline_or_the_expiry_but_last_at_least_a_node_timeout() {
     for (expiry, deadline, end, outcome) in [
         (60_000, 9_000, 9_000, LeaveOutcome::Unconfirmed),
         (60_000, 10, 250, LeaveOutcome::Unconfirmed),

@@ -59,7 +59,7 @@ fn no_renewal_is_sent_before_it_is_due() {
 }
 
 #[test]
-fn a_lease_is_late_half_a_ttl_after_its_last_renewal() {
+fn a_renewal_is_overdue_after_half_a_ttl_until_a_quorum_grants_it() {
     let mut renewal = renewal(1.0);
     assert!(!renewal.is_overdue(at(5_900)));
     assert!(renewal.is_overdue(at(6_001)));
@@ -79,7 +79,7 @@ fn a_lease_is_late_half_a_ttl_after_its_last_renewal() {
 }
 
 #[test]
-fn a_quorum_ends_the_cycle_and_the_next_is_a_period_later() {
+fn the_next_renewal_is_due_one_period_after_a_quorum_has_renewed() {
     let mut renewal = renewal(1.0);
     ask(&mut renewal, at(4_000));
     for node in 0..3 {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 /// For models.
 impl LeaseState {
-    /// A lock that is proposed now, with clocks that run alike.
+    /// An attempt that starts at `now`, without clock drift.
     pub(crate) fn exact(quorum: Quorum, ttl: Ttl, fence: FenceProposal, now: Moment) -> Self {
         let terms = LeaseTerms {
             ttl,
@@ -53,14 +53,13 @@ impl LeaseState {
             .collect()
     }
 
-    /// The node answers an extension, which was sent at one time, and whose answer is known at the
-    /// other.
+    /// The node's reply to an extension that was sent at `sent` arrives at `now`.
     fn extended(&mut self, node: usize, sent: u64, now: u64, vote: Vote) {
         self.handle_extended(NodeId(node), at(sent), TTL, vote, at(now));
     }
 }
 
-/// A lock that is proposed at 0, of which half must be left.
+/// An attempt that starts at 0, and needs a validity of half the TTL.
 fn proposed(count: usize, fence: FenceProposal) -> LeaseState {
     let terms = LeaseTerms {
         ttl: TTL,
@@ -70,7 +69,7 @@ fn proposed(count: usize, fence: FenceProposal) -> LeaseState {
     LeaseState::new(quorum, Drift::USUAL, no_jumps(quorum), terms, fence, at(0))
 }
 
-/// The same once all nodes are asked.
+/// The same attempt, after its request has been queued for all nodes.
 fn asked(count: usize, fence: FenceProposal) -> LeaseState {
     let mut hold = proposed(count, fence);
     (0..count).for_each(|node| hold.handle_queued(NodeId(node), Epoch::FIRST));
@@ -174,7 +173,7 @@ fn an_attempt_with_too_little_validity_fails() {
 }
 
 #[test]
-fn a_stale_fencing_token_does_not_count_and_is_raised() {
+fn a_stale_fencing_token_is_raised_above_all_scores_before_the_lock_is_held() {
     let mut hold = asked(3, FenceProposal::Token(TOKEN));
     hold.granted(0, RaiseOutcome::Raised);
     hold.granted(1, RaiseOutcome::Stale);
@@ -203,7 +202,7 @@ fn a_contended_token_raise_is_retried_with_a_margin_while_validity_remains() {
 }
 
 #[test]
-fn a_stale_term_requires_a_new_attempt() {
+fn a_stale_leader_term_requires_a_new_attempt() {
     let mut hold = asked(1, FenceProposal::Term(TOKEN));
     hold.granted(0, RaiseOutcome::Stale);
     assert_eq!(hold.next_step(at(2)), AttemptStep::RetryWithNewTerm);
@@ -236,7 +235,7 @@ fn max_hold_ends_the_lease_despite_renewals() {
 }
 
 #[test]
-fn no_command_asks_for_more_than_is_left_of_max_hold() {
+fn the_requested_ttl_is_capped_at_the_rest_of_max_hold_plus_drift() {
     let mut hold = held();
     hold.start_holding(None, Some(Duration::from_millis(2000)), at(2));
     assert_eq!(hold.cap_ttl(TTL, at(900)), TTL);
@@ -266,7 +265,8 @@ fn renewal_validity_is_capped_by_max_hold() {
     assert_eq!(hold.deadline(at(800)), Some(at(1100)));
 }
 
-/// After a process pause. The bug: the holder was told to allow a longer `max_hold`.
+/// The process pauses beyond both the deadline and `max_hold`. The bug: the error advised the
+/// holder to allow a longer `max_hold`.
 #[test]
 fn expiry_before_max_hold_is_reported_as_expiry() {
     let mut hold = held();
@@ -275,7 +275,7 @@ fn expiry_before_max_hold_is_reported_as_expiry() {
 }
 
 #[test]
-fn deadline_is_exclusive() {
+fn a_lease_has_expired_exactly_at_its_deadline() {
     assert_eq!(held().deadline(at(988)), None);
     assert_eq!(held().poll_end(at(988)), Some(EndReason::Expired));
 }
@@ -318,7 +318,7 @@ fn a_denied_extension_ends_a_lease_that_is_held_on_a_bare_quorum() {
 /// Node 1 restarts empty, while node 2 is still quarantined after an earlier restart. The bug: the
 /// lock was lost, although nobody else could get it.
 #[test]
-fn a_node_with_state_loss_counts_until_its_deadline() {
+fn a_grant_stays_in_the_quorum_until_its_deadline_if_its_node_loses_state() {
     let mut hold = held();
     hold.handle_state_loss(NodeId(1), at(400));
     hold.extended(1, 500, 501, Vote::Denied);
@@ -336,7 +336,7 @@ fn a_node_with_state_loss_counts_until_its_deadline() {
 }
 
 #[test]
-fn an_extension_lost_by_a_node_counts_for_at_most_a_quarantine() {
+fn a_long_extension_stays_valid_for_at_most_a_quarantine_if_its_node_loses_state() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
     hold.has(0, 0, 60_000);
     hold.handle_state_loss(NodeId(0), at(1));
@@ -345,7 +345,7 @@ fn an_extension_lost_by_a_node_counts_for_at_most_a_quarantine() {
 }
 
 #[test]
-fn a_grant_in_quarantine_counts_from_its_first_renewal_on_and_is_released() {
+fn a_quarantined_nodes_grant_joins_the_quorum_only_once_renewed_but_gets_a_release() {
     let mut hold = asked(3, FenceProposal::Off);
     hold.handle_no_vote(NodeId(1));
     hold.granted(0, RaiseOutcome::NoToken);
@@ -386,7 +386,7 @@ fn restored(epoch: Epoch, vote: Vote) -> LeaseState {
 }
 
 #[test]
-fn a_restored_key_counts_from_its_own_confirmation_on() {
+fn a_restored_key_joins_the_quorum_only_once_its_node_confirms_it() {
     let mut hold = restored(Epoch::FIRST, Vote::Granted);
     assert_eq!(hold.deadline(at(512)), Some(at(988)), "one lives longer");
     hold.extended(0, 520, 521, Vote::Denied);
@@ -396,7 +396,7 @@ fn a_restored_key_counts_from_its_own_confirmation_on() {
 }
 
 #[test]
-fn a_restored_key_does_not_revive_the_lock() {
+fn keys_restored_after_the_deadline_do_not_revive_the_lock() {
     let mut hold = held();
     for node in [0, 1, 2].map(NodeId) {
         assert!(hold.try_begin_restore(node, Epoch::FIRST, at(980)));
@@ -410,7 +410,7 @@ fn a_restored_key_does_not_revive_the_lock() {
 /// The first SET was never answered, and its connection is gone. A stopped node may run that SET at
 /// any time, even after it has answered the second one.
 #[test]
-fn a_stray_key_is_released_whatever_the_node_answers_later() {
+fn a_node_with_an_unanswered_set_command_gets_a_release_whatever_it_replies_later() {
     for (epoch, vote, status) in [
         (Epoch::FIRST.next(), Vote::Granted, SetStatus::Stray),
         (Epoch::FIRST.next(), Vote::Denied, SetStatus::Stray),
@@ -440,7 +440,7 @@ impl LeaseState {
 /// Two tasks of ours asked the node, and the answer to the earlier command was handled last.
 /// The bug: the grant counted again.
 #[test]
-fn a_grant_from_before_a_denial_does_not_count() {
+fn a_late_grant_is_ignored_if_the_node_has_denied_a_newer_request() {
     let mut hold = of_exact_clocks(1, QuorumSize::Majority);
     hold.extended(0, 7, 8, Vote::Denied);
     hold.has(0, 6, 10);
@@ -504,7 +504,7 @@ fn an_extension_raises_the_longest_ttl_but_not_the_renewal_ttl() {
 }
 
 #[test]
-fn validity_counts_from_the_request_and_max_hold_from_the_win() {
+fn validity_starts_at_the_request_and_max_hold_at_the_acquisition() {
     let mut hold = LeaseState::exact(Quorum::majority(1), TTL, FenceProposal::Off, at(5));
     hold.handle_acquire_reply(NodeId(0), Vote::Granted, RaiseOutcome::NoToken, at(9));
     assert!(!hold.is_held());
@@ -570,14 +570,14 @@ fn after_a_clock_jump_the_attempt_waits_until_its_grant_counts() {
 }
 
 #[test]
-fn a_term_that_a_quorum_accepts_wins_the_lock() {
+fn the_lock_is_held_once_a_quorum_accepts_the_leader_term() {
     let mut lease = asked(1, FenceProposal::Term(TOKEN));
     lease.granted(0, RaiseOutcome::Raised);
     assert_eq!(lease.next_step(at(2)), AttemptStep::Held);
 }
 
 #[test]
-fn a_quarantine_protects_only_a_grant_requested_before_the_state_loss() {
+fn a_grant_survives_a_denied_extension_only_if_requested_before_the_state_loss() {
     for (lost_at, deadline) in [(0, None), (1, Some(at(988)))] {
         let mut lease = held();
         lease.handle_state_loss(NodeId(1), at(lost_at));

@@ -65,7 +65,7 @@ fn one_wrong_node_cannot_confirm_a_wrong_clock() {
 }
 
 #[test]
-fn skew_bound_is_inclusive() {
+fn a_clock_is_confirmed_up_to_and_including_the_maximum_skew() {
     assert!(
         is_confirmed_by_quorum(of(1), first([1_000]), 1_060, MAX)
             && is_confirmed_by_quorum(of(1), first([1_060]), 1_000, MAX)
@@ -109,7 +109,7 @@ fn a_minority_of_wrong_clocks_never_refuses_a_right_one() {
 }
 
 proptest! {
-    /// The unmet nodes may have any clocks.
+    /// The unseen nodes may have any clocks.
     #[test]
     fn skew_measured_on_some_nodes_never_exceeds_skew_measured_on_all_nodes(
         all in prop::collection::vec(0u64..400, 1..8),
@@ -120,7 +120,7 @@ proptest! {
         prop_assert!(skew_from_median(of(all.len()), &met, ours) <= skew_from_median(of(all.len()), &first(all.clone()), ours));
     }
 
-    /// The unmet nodes may have any clocks.
+    /// The unseen nodes may have any clocks.
     #[test]
     fn a_confirmed_clock_is_near_the_median_of_all_nodes(
         all in prop::collection::vec(0u64..400, 1..8),

@@ -121,7 +121,7 @@ fn no_two_leases_overlap_whatever_the_clocks_of_a_minority_do() {
 }
 
 #[test]
-fn votes_return_whatever_the_clocks_of_a_minority_do() {
+fn nodes_eventually_vote_again_whatever_the_clocks_of_a_minority_do() {
     for (name, model) in cases_for_this_build(1, &SCENARIOS) {
         let model = ClockGuardModel {
             checks_liveness: true,

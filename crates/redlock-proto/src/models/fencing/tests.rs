@@ -77,7 +77,7 @@ fn tokens_grow_despite_state_loss_while_clocks_agree() {
 }
 
 #[test]
-fn model_rejects_incorrect_rules() {
+fn incorrect_rules_or_state_loss_with_equal_clocks_yield_duplicate_or_unordered_tokens() {
     let forgetful = FencingModel {
         losses: 1,
         ..base_model(Rule::Shipped, &[1, 1])

@@ -116,7 +116,7 @@ fn a_change_can_be_completed_after_a_node_of_the_old_list_is_wiped() {
 
 /// This is a limit that docs/safety.md states. It also shows that the liveness check can fail.
 #[test]
-fn a_change_needs_forget_after_a_node_of_only_the_new_list_is_wiped() {
+fn a_change_is_stuck_after_an_added_node_is_wiped_until_announcements_are_forgotten() {
     let stuck = wiped_during_change(3, Recovery::FollowProcedure);
     assert_finds_counterexample("members, a new node is wiped", stuck, &[VOTES_RETURN]);
     let model = wiped_during_change(3, Recovery::ForgetFirst);

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn nodes_are_inserted_and_removed() {
+fn a_node_set_keeps_the_other_nodes_after_a_removal_or_a_set_difference() {
     let mut set = NodeSet::first_n(5);
     set.remove(NodeId(1));
     assert_eq!(

@@ -15,7 +15,7 @@ fn several_resources_are_sorted() {
 }
 
 #[test]
-fn key_set_holds_every_index() {
+fn a_key_set_selects_resources_by_index_up_to_the_maximum_number_of_keys() {
     let all = KeySet::first_n(KEYS_MAX);
     assert_eq!(all.iter().count(), KEYS_MAX);
     let some: KeySet = [0, 7, KEYS_MAX - 1].into_iter().collect();

@@ -58,7 +58,7 @@ fn unprintable_characters_are_escaped() {
 
 /// Clients of 0.1.0 write 32 random digits, which may happen to have the version of a UUID.
 #[test]
-fn only_a_plausible_uuid_has_a_time() {
+fn a_request_time_is_parsed_only_from_a_plausible_version_7_uuid() {
     for (value, time) in [
         ("a:00000000000570008000000000000000", Some(5)),
         ("a:00000000000570000000000000000000", None),

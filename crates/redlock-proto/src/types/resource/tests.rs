@@ -3,7 +3,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use super::*;
 
 #[test]
-fn resource_names_are_checked() {
+fn empty_overlong_and_reserved_names_and_control_characters_are_rejected() {
     let longest = "x".repeat(RESOURCE_BYTES_MAX);
     for good in [
         "a",

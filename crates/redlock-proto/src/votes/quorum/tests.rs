@@ -26,7 +26,7 @@ fn only_quorum_sizes_from_a_majority_to_all_nodes_are_accepted() {
 }
 
 #[test]
-fn quorum_sizes_match_known_values() {
+fn a_majority_is_half_the_nodes_plus_one_and_0_or_32_nodes_are_rejected() {
     for (nodes, needed, spare) in [
         (1, 1, 0),
         (2, 2, 0),
@@ -119,8 +119,7 @@ fn subsets(quorum: Quorum) -> impl Iterator<Item = NodeSet> {
 }
 
 proptest! {
-    /// Clients of the present list alone, of both, and of the next list alone: only the first and
-    /// the last may miss each other.
+    /// Only a quorum of the current list and a quorum of the next list may be disjoint.
     #[test]
     fn a_joint_quorum_intersects_every_quorum_of_either_list(quorum in joints()) {
         for both in subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)) {
@@ -133,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn smallest_quorum_and_tolerated_failures_are_computed(quorum in joints()) {
+    fn smallest_quorum_size_and_tolerated_failures_match_brute_force(quorum in joints()) {
         let smallest = subsets(quorum).filter(|nodes| quorum.is_met_by(*nodes)).map(NodeSet::len).min();
         prop_assert_eq!(smallest, Some(quorum.smallest_quorum_size()));
         let fatal = subsets(quorum).filter(|nodes| !quorum.is_met_without(*nodes)).map(NodeSet::len).min();
@@ -163,7 +162,7 @@ fn a_next_list_equals_the_current_one_only_with_the_same_nodes_and_quorum() {
 }
 
 #[test]
-fn silent_losses_are_tolerated_while_two_quorums_share_a_further_node() {
+fn tolerated_undetected_data_losses_are_one_fewer_than_the_overlap_of_two_quorums() {
     let of = |needed, nodes| Quorum::new(nodes, QuorumSize::Exactly(needed)).unwrap();
     for (needed, nodes, tolerated) in [(1, 1, 0), (2, 3, 0), (3, 3, 2), (3, 4, 1), (4, 5, 2)] {
         let found = of(needed, nodes).tolerated_silent_losses();

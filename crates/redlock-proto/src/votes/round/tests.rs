@@ -94,7 +94,7 @@ fn every_arrival_order_of_five_nodes_ends_in_the_same_decision() {
 }
 
 #[test]
-fn a_node_counts_once() {
+fn a_second_vote_from_the_same_node_is_ignored() {
     let mut round = Round::new(Quorum::new(3, QuorumSize::Majority).unwrap());
     round.handle_vote(NodeId(0), Vote::Granted);
     round.handle_vote(NodeId(0), Vote::Granted);

@@ -39,7 +39,7 @@ fn backoff_limit_doubles_up_to_the_maximum() {
 }
 
 #[test]
-fn an_empty_range_is_a_pause_of_zero() {
+fn exponential_backoff_with_zero_bounds_retries_without_a_pause() {
     assert_eq!(
         RetryPolicy::exponential(Duration::ZERO, Duration::ZERO).decide_retry(3, u64::MAX),
         RetryDecision::RetryAfter(Duration::ZERO)

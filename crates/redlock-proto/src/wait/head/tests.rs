@@ -70,7 +70,7 @@ fn the_first_in_line_sleeps_until_the_holders_ttl_is_over() {
         head_state.next_action(at(502)),
         HeadAction::Register(NotifyTarget::Next)
     );
-    // A client that was notified is waited for only as long as it is expected.
+    // If another client was notified, the head sleeps only until that client's turn ends.
     let expected = QueueReply::OtherNotified(Duration::from_millis(250));
     assert_eq!(waiting(expected).wakes_at(0), 252);
 }
@@ -132,7 +132,7 @@ fn without_notifications_the_first_in_line_polls_most_often() {
     for (ahead, now, pause) in [
         (3, 0, UNSUBSCRIBED_POLL_STEP * 4),
         (0, 100, UNSUBSCRIBED_POLL_STEP),
-        // An eighth.
+        // An eighth of the time since the queue last advanced.
         (0, 900, Duration::from_millis(100)),
         (0, 60_000, UNSUBSCRIBED_FIRST_POLL_MAX),
     ] {
@@ -141,8 +141,8 @@ fn without_notifications_the_first_in_line_polls_most_often() {
     }
 }
 
-/// The bug: the next head slept until its next poll, although the lock was free. A notified client
-/// asks all nodes at once; when it is dropped half way, the next one does.
+/// The bug: the next head slept until its next poll, although the lock was free. If a notified head
+/// is dropped during its attempt, the next head must make the attempt.
 #[test]
 fn an_attempt_stays_due_after_a_notification_until_its_result_is_reported() {
     for reply in [
@@ -209,7 +209,7 @@ fn a_queue_node_that_lacks_the_key_never_makes_us_spin() {
 }
 
 #[test]
-fn head_backs_off_during_an_outage() {
+fn the_head_backs_off_in_an_outage_and_registers_again_if_its_queue_node_is_lost() {
     let mut head_state = HeadState::new(false);
     for pause in [5, 10, 20, 40, 80, 160, 200, 200] {
         assert_eq!(head_state.next_action(at(0)), HeadAction::Attempt);
@@ -236,7 +236,7 @@ fn head_backs_off_during_an_outage() {
         head_state.next_action(at(2_000)),
         HeadAction::Register(NotifyTarget::Next)
     );
-    // Thousands would be too many at once.
+    // Clients far back in the queue wait, so that thousands do not register at once.
     head_state.handle_rank(IMMEDIATE_REGISTRATIONS, at(2_000));
     head_state.handle_queue_node_lost(at(2_000), ALL);
     assert!((2_999..=3_000).contains(&head_state.wakes_at(2_000)));
@@ -270,7 +270,7 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     /// In any order of events, a waiter never sleeps for longer than a second.
     #[test]
-    fn sleep_time_is_bounded(events in prop::collection::vec((event(), any::<u64>()), 0..40)) {
+    fn the_head_never_sleeps_longer_than_the_poll_interval_in_any_order_of_events(events in prop::collection::vec((event(), any::<u64>()), 0..40)) {
         let mut head_state = HeadState::new(false);
         for (now, (event, random)) in (0..).zip(events) {
             match event {

@@ -19,7 +19,7 @@ fn line_of(n: u64, sharing: Sharing) -> WaitQueue<u64, ()> {
 }
 
 #[test]
-fn first_come_first_served() {
+fn waiters_become_the_head_in_the_order_in_which_they_joined() {
     let mut line = line(4);
     assert!(line.is_head(1) && !line.is_head(2));
     assert_eq!(line.handle_acquired(1), AfterLeaving::NewHead(2));
@@ -108,9 +108,8 @@ fn hand_over_goes_to_a_head_that_is_first_among_all_clients() {
     assert_eq!(line.plan_release_notification(), NotifyTarget::Next);
 }
 
-/// Several slots of a semaphore may be released before the head has answered for the first. The
-/// bug: two that were released at once were both handed to it, or one while it took another one,
-/// and another process slept although a slot was free.
+/// Several slots of a semaphore may be released before the head has acquired the first. The bug: a
+/// second slot was handed over to the same head, so another process slept although a slot was free.
 #[test]
 fn one_release_at_a_time_is_handed_over() {
     let mut line = line(3);

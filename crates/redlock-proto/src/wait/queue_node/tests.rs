@@ -99,6 +99,6 @@ fn during_faults_a_release_notifies_on_every_possible_queue_node() {
 
 /// Clients of different versions must choose the same queue node.
 #[test]
-fn the_hash_never_changes() {
+fn the_hash_that_chooses_the_queue_node_matches_its_pinned_value() {
     assert_eq!(rendezvous_hash("job", IDS[0]), 0x1f6b_9cd8_01bc_ff09);
 }

@@ -1,4 +1,4 @@
-//! The table of `wait.rs`, row by row.
+//! Tests of a waiter's state transitions.
 
 use super::*;
 
@@ -64,8 +64,8 @@ impl Caller<'_> {
             .unwrap();
     }
 
-    /// Asks the queue node, which answers like this. Returns our ticket from before.
-    fn is_told(&mut self, queues: &mut Queues, registered: RegisterReply) -> Option<Ticket> {
+    /// Registers on the queue node, which replies with `registered`. Returns our previous ticket.
+    fn registers(&mut self, queues: &mut Queues, registered: RegisterReply) -> Option<Ticket> {
         let step = self.next_step(queues, at(1));
         let WaitStep::Register(registration) = step else {
             panic!("{step:?}")
@@ -119,7 +119,7 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
     let mut queues = Queues::new();
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
-    head.is_told(&mut queues, behind(2));
+    head.registers(&mut queues, behind(2));
     assert!(matches!(
         head.next_step(&mut queues, at(2)),
         WaitStep::Sleep(_, SleepWatch::QueueNode(NODE, _))
@@ -150,7 +150,7 @@ fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
     let mut queues = Queues::new();
     let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
-    head.is_told(&mut queues, behind(0));
+    head.registers(&mut queues, behind(0));
     head.next_step(&mut queues, at(1));
     assert_eq!(next.waits_behind(&mut queues, 1), at(501) + NODE_TIMEOUT);
     queues.handle_notified(claim.first_resource(), NODE, None);
@@ -173,7 +173,7 @@ fn a_blocked_runtime_costs_no_waiter_its_place() {
     let [mut head, mut next, mut new] =
         ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
-    head.is_told(&mut queues, behind(0));
+    head.registers(&mut queues, behind(0));
     head.next_step(&mut queues, at(1));
     next.waits_behind(&mut queues, 1);
     assert_eq!(next.waits_behind(&mut queues, 5000), at(5250));
@@ -227,7 +227,7 @@ fn a_single_attempt_gives_up_if_another_waiter_is_ahead() {
         let mut queues = Queues::new();
         queues.mark_wanted_by_others(claim.first_resource());
         let mut once = caller(&claim, WaitMode::Once, 'a');
-        once.is_told(&mut queues, registered);
+        once.registers(&mut queues, registered);
         assert_eq!(
             once.next_step(&mut queues, at(1)) == WaitStep::GiveUp,
             gives_up
@@ -308,7 +308,7 @@ fn an_attempt_cut_short_by_max_wait_is_not_the_reported_cause() {
 /// A reader has left its error in the wait queue, while the single attempt asked the queue node.
 /// The bug: an outage was reported as "taken".
 #[test]
-fn a_single_attempt_fails_with_its_own_error() {
+fn a_single_attempt_reports_its_own_error_and_not_that_of_another_waiter() {
     let claim = Claim::mutex("job");
     let reader = Claim::reader("job");
     let mut queues = Queues::new();
@@ -316,7 +316,7 @@ fn a_single_attempt_fails_with_its_own_error() {
     let mut reader = caller(&reader, WaitMode::InQueue, 'a');
     let reading = reader.attempts(&mut queues, 0);
     let mut once = caller(&claim, WaitMode::Once, 'b');
-    once.is_told(&mut queues, ours());
+    once.registers(&mut queues, ours());
     reader
         .handle_failed(&mut queues, reading, (TAKEN, "taken"), at(1), 0)
         .unwrap();
@@ -332,7 +332,7 @@ fn a_single_attempt_fails_with_its_own_error() {
 }
 
 #[test]
-fn nobody_registers_after_the_shutdown() {
+fn a_waiter_does_not_register_on_the_queue_node_after_shutdown() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
@@ -348,7 +348,7 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     let mut queues = Queues::new();
     let mut writer = caller(&claim, WaitMode::InQueue, 'a');
     writer.fails(&mut queues, TAKEN, "taken");
-    writer.is_told(
+    writer.registers(
         &mut queues,
         RegisterReply {
             is_held_by_reader: true,
@@ -360,7 +360,7 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     };
     queues.handle_notified(claim.first_resource(), NODE, None);
     writer.fails(&mut queues, TAKEN, "taken");
-    writer.is_told(&mut queues, behind(0));
+    writer.registers(&mut queues, behind(0));
     assert_eq!(
         messages(&mut queues),
         [QueueMessage::SetIntent(number, None)]
@@ -376,7 +376,7 @@ fn a_reader_queues_only_behind_another_waiter() {
     first.attempts(&mut queues, 0);
     second.fails(&mut queues, TAKEN, "a writer");
     third.waits_behind(&mut queues, 1);
-    second.is_told(&mut queues, ours());
+    second.registers(&mut queues, ours());
     second.attempts(&mut queues, 2);
     second.handle_acquired(&mut queues);
     assert_eq!(
@@ -392,9 +392,9 @@ fn a_notification_for_a_slot_beyond_our_permit_count_is_forwarded() {
     let mut queues = Queues::new();
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
-    head.is_told(&mut queues, behind(0));
+    head.registers(&mut queues, behind(0));
     queues.handle_notified(&semaphore, NODE, Some(2));
-    head.is_told(&mut queues, behind(0));
+    head.registers(&mut queues, behind(0));
     assert_eq!(
         messages(&mut queues),
         [QueueMessage::PassOnSlot(2, Some(Ticket::new("7")))]
@@ -411,10 +411,10 @@ fn a_waiter_for_two_contended_names_queues_for_each_and_keeps_its_ticket() {
     queues.mark_wanted_by_others(&a);
     queues.mark_wanted_by_others(&b);
     let mut wait = caller(&claim, WaitMode::InQueue, 'a');
-    wait.is_told(&mut queues, ours());
-    wait.is_told(&mut queues, ours());
+    wait.registers(&mut queues, ours());
+    wait.registers(&mut queues, ours());
     assert!(!queues.has_local_waiter(&a), "others use it meanwhile");
-    assert_eq!(wait.is_told(&mut queues, behind(0)), Some(Ticket::new("7")));
+    assert_eq!(wait.registers(&mut queues, behind(0)), Some(Ticket::new("7")));
     assert!(queues.has_local_waiter(&a) && queues.has_local_waiter(&b));
     wait.next_step(&mut queues, at(1) + NODE_TIMEOUT);
     assert!(
@@ -473,7 +473,7 @@ fn more_waiters_attempt_only_if_a_free_permit_was_found_by_polling() {
         if is_released {
             queues.handle_notified(&semaphore, NODE, Some(0));
         } else {
-            head.is_told(&mut queues, ours());
+            head.registers(&mut queues, ours());
         }
         head.attempts(&mut queues, 2);
         head.handle_acquired(&mut queues);
@@ -515,7 +515,7 @@ fn a_release_is_handed_over_to_a_local_waiter_of_the_same_turn() {
     holder.attempts(&mut queues, 0);
     next.waits_behind(&mut queues, 0);
     holder.handle_acquired(&mut queues);
-    next.is_told(&mut queues, behind(2));
+    next.registers(&mut queues, behind(2));
     let of_reader = queues.promise_hand_over(&Claim::reader("job"));
     assert_eq!(of_reader, KeySet::EMPTY, "other readers may remain");
     assert_eq!(queues.promise_hand_over(&claim), claim.all_keys());

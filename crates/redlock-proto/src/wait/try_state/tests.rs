@@ -20,7 +20,7 @@ fn started(kind: TryKind) -> TryState<&'static str> {
 }
 
 #[test]
-fn the_step_after_a_failure_depends_on_the_kind_of_try() {
+fn the_kind_of_try_decides_whether_to_retry_query_the_holder_or_give_up_on_failure() {
     let retry = TryStep::Pause(ms(10));
     let query = TryStep::QueryHolder;
     for (kind, expected) in [
@@ -80,7 +80,7 @@ fn only_a_bounded_try_reports_the_split_vote_if_its_retry_runs_out_of_time() {
 }
 
 #[test]
-fn only_a_free_token_lock_is_retried_beyond_the_limit() {
+fn a_try_is_retried_beyond_its_time_limit_only_for_a_token_lock_that_is_free() {
     for (kind, occupancy, now, expected) in [
         (TryKind::Confirmed, Occupancy::Held, 20, TryStep::Held),
         (
