@@ -60,7 +60,8 @@ async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
             }
         }
     };
-    let loss = tokio::select! { loss = guard.lost() => loss, () = track_deadline => unreachable!() };
+    let loss =
+        tokio::select! { loss = guard.lost() => loss, () = track_deadline => unreachable!() };
     assert!(now() >= deadline, "never early");
     assert!(now() < deadline + SLACK);
     let Loss::Expired { votes, .. } = &loss else {

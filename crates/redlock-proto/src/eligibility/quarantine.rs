@@ -206,7 +206,8 @@ pub(crate) fn missing_versions<'a>(
     let noted = others
         .into_iter()
         .filter_map(|other| other.record.peers.get(&record.id));
-    noted.map(|met| &met.version)
+    noted
+        .map(|met| &met.version)
         .filter(|change| !record.includes_version(change))
         .cloned()
         .collect()

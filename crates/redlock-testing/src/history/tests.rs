@@ -52,7 +52,8 @@ fn more_concurrent_holders_than_permits_are_reported_as_a_violation() {
         held("b", 15, 30, 2),
         held("c", 20, 40, 3),
     ];
-    let judge = |sections: &[Section], permits| summarize(check_permits(sections, permits).violations());
+    let judge =
+        |sections: &[Section], permits| summarize(check_permits(sections, permits).violations());
     assert_eq!(judge(&three, 2), "");
     assert_eq!(judge(&three, 1), "TooMany a b, TooMany b c");
     let fourth = [&three[..], &[held("d", 29, 31, 4)]].concat();

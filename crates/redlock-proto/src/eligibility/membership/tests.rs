@@ -148,7 +148,10 @@ fn a_change_advances_once_clients_of_the_old_list_are_gone() {
     assert_eq!(node.progress(BOTH), Some(ChangeProgress::Done));
     assert_eq!(node.votes(), "both new");
     // A client of the old list comes back late.
-    assert_eq!(node.later(500).announced(OLD).announced(BOTH).votes(), "both new");
+    assert_eq!(
+        node.later(500).announced(OLD).announced(BOTH).votes(),
+        "both new"
+    );
 }
 
 /// The bug: clients with only the next list had votes, because that list intersected the incomplete
@@ -296,7 +299,10 @@ fn a_late_client_of_an_earlier_change_does_not_remove_the_next_change() {
 fn a_client_that_has_seen_fewer_nodes_does_not_restart_the_change() {
     for (node, progress) in [
         (Node::new().used(BOTH, 40), ChangeProgress::Closed),
-        (Node::new().changed(BOTH).announced(NEW), ChangeProgress::Done),
+        (
+            Node::new().changed(BOTH).announced(NEW),
+            ChangeProgress::Done,
+        ),
     ] {
         let met = node.announced(PARTLY);
         assert_eq!(met.progress(PARTLY), Some(progress));
@@ -321,7 +327,9 @@ fn a_client_that_sees_the_last_node_does_not_restart_the_change() {
 fn a_late_client_with_unseen_nodes_does_not_complete_an_abandoned_change() {
     let done = Node::new().changed(BOTH).used(NEW, 150);
     let given_up = done.used("2 of c d e > 2 of d e f", 6).used(NEW, 90);
-    let late = given_up.announced("2 of a b c > 2 of d e ~").announced(BOTH);
+    let late = given_up
+        .announced("2 of a b c > 2 of d e ~")
+        .announced(BOTH);
     assert_eq!(late.used(NEW, 300).votes(), "both new");
 }
 
@@ -369,14 +377,19 @@ fn a_membership_change_supersedes_one_that_used_another_node_id() {
         (other, "", Some(MembershipRefusal::Retired)),
         (unseen, "", None),
     ] {
-        let node = Node::new().used(before, 10).announced_with(BOTH, left, false);
+        let node = Node::new()
+            .used(before, 10)
+            .announced_with(BOTH, left, false);
         let node = node.changed(BOTH);
         assert_eq!(node.votes(), "both new", "{before}");
         let node = node.later(150);
         assert_eq!(node.refusal("2 of a b x"), late, "{before}");
         assert_eq!(node.changed(BACK).votes(), "old both", "{before}");
     }
-    let in_use = Node::new().used(BOTH, 40).announced(other).announced_closed(BOTH);
+    let in_use = Node::new()
+        .used(BOTH, 40)
+        .announced(other)
+        .announced_closed(BOTH);
     assert_eq!(in_use.votes(), "", "clients of the other list may be left");
 }
 
@@ -473,7 +486,10 @@ fn a_list_first_seen_after_a_change_is_not_taken_for_the_retired_list() {
 #[test]
 fn a_node_identifies_the_replaced_dead_node_from_a_peer_record() {
     let change = "2 of a b ~ > 2 of a b d";
-    let node = Node::new().changed(change).later(100).announced("2 of a b x");
+    let node = Node::new()
+        .changed(change)
+        .later(100)
+        .announced("2 of a b x");
     assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
     assert_eq!(node.refusal("2 of a b x"), Some(MembershipRefusal::Retired));
     let observation = Observation {
@@ -540,7 +556,10 @@ fn a_subset_is_excluded_only_if_the_longer_list_was_in_use_first() {
 #[test]
 fn only_a_recently_restarted_node_accepts_the_list_age_that_a_client_reports() {
     for (since_restart, is_older) in [(2, true), (30, false)] {
-        let mut node = Node::new().later(since_restart).announced("1 of a").later(1);
+        let mut node = Node::new()
+            .later(since_restart)
+            .announced("1 of a")
+            .later(1);
         let observation = Observation {
             membership: OLD.into(),
             membership_age: Duration::from_secs(60),
@@ -642,7 +661,10 @@ fn the_new_list_is_admitted_if_a_node_gets_a_new_id_after_a_completed_change() {
         ("3 of a b c > 2 of a b c", "2 of a b x"),
         ("2 of a b > 2 of a b c", "2 of a b x > 2 of d e f"),
     ] {
-        let node = Node::new().changed(change).later(1000).announced(after_restart);
+        let node = Node::new()
+            .changed(change)
+            .later(1000)
+            .announced(after_restart);
         assert_eq!(node.progress(change), Some(ChangeProgress::Done));
         assert_eq!(node.refusal(after_restart), None, "{change}");
         // Its clients have votes, so they must block the next change and exclude subsets.
@@ -744,7 +766,10 @@ fn a_subset_of_a_retired_list_with_new_ids_stays_refused() {
 fn a_list_with_unseen_nodes_is_admitted_only_if_it_has_the_node_that_a_change_added() {
     let node = Node::new().changed("5 of a b c d e > 3 of a b c d f");
     assert_eq!(node.refusal("3 of a f x ~ ~"), None);
-    assert_eq!(node.refusal("3 of a b x ~ ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(
+        node.refusal("3 of a b x ~ ~"),
+        Some(MembershipRefusal::Retired)
+    );
 }
 
 /// The bug: a node that had been out of the list for a while filled in an id from its outdated
@@ -774,7 +799,10 @@ fn a_former_list_is_refused_once_its_quorums_can_miss_those_of_the_latest_list()
     let node = Node::new().changed("3 of a b c d e > 2 of a b c");
     assert_eq!(node.refusal("3 of a b c d ~"), None);
     let node = node.changed("2 of a b c > 3 of a b c f g");
-    assert_eq!(node.refusal("3 of a b c d ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(
+        node.refusal("3 of a b c d ~"),
+        Some(MembershipRefusal::Retired)
+    );
 }
 
 /// `d` replaces the dead `c`, and `e` replaces `d`. The bug: the second change counted as a
@@ -866,7 +894,10 @@ fn replacing_a_dead_node_after_a_reverted_change_retires_the_restored_list() {
     let node = node
         .introduced("2 of a b d")
         .changed("2 of a b d > 2 of a b c");
-    let node = node.changed("2 of a b ~ > 2 of a b e").later(100).announced(OLD);
+    let node = node
+        .changed("2 of a b ~ > 2 of a b e")
+        .later(100)
+        .announced(OLD);
     assert_eq!(node.refusal(OLD), Some(MembershipRefusal::Retired));
 }
 
@@ -994,7 +1025,10 @@ fn a_change_does_not_supersede_another_that_began_at_the_same_time() {
     for used in node.record.memberships.values_mut() {
         used.first_announced = 0;
     }
-    assert_eq!(node.refusal("3 of a d e ~ ~"), Some(MembershipRefusal::Retired));
+    assert_eq!(
+        node.refusal("3 of a d e ~ ~"),
+        Some(MembershipRefusal::Retired)
+    );
 }
 
 #[test]
@@ -1005,7 +1039,9 @@ fn a_subset_inherits_priority_only_from_a_list_of_its_size_with_most_of_its_node
         ("3 of a b x y", true),
         ("3 of a b c x y", true),
     ] {
-        let node = Node::new().announced(earlier).announced("4 of a b c d e f g");
+        let node = Node::new()
+            .announced(earlier)
+            .announced("4 of a b c d e f g");
         assert_eq!(
             is_kept_out("3 of a b c d", &[&node]),
             is_excluded,
@@ -1032,7 +1068,10 @@ fn changes_with_guessed_ids_for_unseen_nodes_fill_at_most_half_of_the_record() {
 fn an_unseen_node_is_not_guessed_if_the_complete_change_is_recorded() {
     let incomplete = "2 of b y ~ > 2 of b d y";
     let node = Node::of_list(OLD).changed("2 of b y z > 2 of b d y");
-    let node = node.announced(incomplete).later(100).announced("2 of b d y");
+    let node = node
+        .announced(incomplete)
+        .later(100)
+        .announced("2 of b d y");
     assert_eq!(node.progress(incomplete), None);
     assert_eq!(node.progress("2 of b c y > 2 of b d y"), None);
 }

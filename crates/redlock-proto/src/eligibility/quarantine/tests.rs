@@ -149,7 +149,10 @@ fn quarantine_uses_the_longest_ttl_on_any_node_unless_announced_after_the_state_
 /// announcement is too late to count.
 #[test]
 fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
-    for announced in [BTreeMap::new(), BTreeMap::from([(20_000, announcement_times(93, 100))])] {
+    for announced in [
+        BTreeMap::new(),
+        BTreeMap::from([(20_000, announcement_times(93, 100))]),
+    ] {
         let observed_at = until(|known| {
             known[0] = node("a", 90);
             for known in known {
@@ -289,7 +292,11 @@ fn a_node_is_fully_announced_once_every_reachable_peer_has_received_a_list_with_
         let mut known = ["a", "b", "c"].map(|id| node(id, 0));
         known[2].announced_membership = announced.into();
         known[2].is_up = is_up;
-        assert_eq!(is_announced_to_all(0, &known.map(Some)), expected, "{announced}");
+        assert_eq!(
+            is_announced_to_all(0, &known.map(Some)),
+            expected,
+            "{announced}"
+        );
     }
     assert!(!is_announced_to_all(0, &[None, None, None]));
 }

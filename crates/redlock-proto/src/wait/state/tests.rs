@@ -414,7 +414,10 @@ fn a_waiter_for_two_contended_names_queues_for_each_and_keeps_its_ticket() {
     wait.registers(&mut queues, ours());
     wait.registers(&mut queues, ours());
     assert!(!queues.has_local_waiter(&a), "others use it meanwhile");
-    assert_eq!(wait.registers(&mut queues, behind(0)), Some(Ticket::new("7")));
+    assert_eq!(
+        wait.registers(&mut queues, behind(0)),
+        Some(Ticket::new("7"))
+    );
     assert!(queues.has_local_waiter(&a) && queues.has_local_waiter(&b));
     wait.next_step(&mut queues, at(1) + NODE_TIMEOUT);
     assert!(
