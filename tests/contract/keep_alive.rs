@@ -42,7 +42,7 @@ pub(crate) async fn stays_held(guard: &Guard) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_outlives_two_nodes_and_ends_at_its_deadline_with_the_third() {
+async fn a_lease_survives_two_dead_nodes_of_five_and_expires_at_its_deadline_with_three() {
     let cluster = servers(5);
     let redlock = renewing_client(&cluster).await;
     let guard = hold(&redlock).await;

@@ -268,12 +268,12 @@ fn linearize(object: LockModel, calls: Vec<Call>) -> Option<Option<LockModel>> {
         events.sort_by_key(|(line, ..)| *line);
         for (_, call, answer) in events {
             let Operation { process, .. } = call.operation;
-            let told = match answer {
+            let recorded = match answer {
                 None => tester.on_invoke(process, call.operation.clone()),
                 Some(answer) => tester.on_return(process, answer),
             };
             // In a valid history, a process has at most one call in progress.
-            told.expect("calls and returns take turns");
+            recorded.expect("calls and returns take turns");
         }
         let after = tester.serialized_history().map(|order| {
             order.iter().fold(object, |mut object, (operation, _)| {

@@ -81,9 +81,9 @@ pub(crate) fn with_job_control(scene: &Scene) -> Dialogue {
     scene.talk_to(shell)
 }
 
-const COUNTS: &str = "trap 'echo INT >>told' INT
-trap 'echo TERM >>told' TERM
-(trap 'echo child >>told' INT; while [ ! -e go ]; do sleep 0.02; done) <&0 &
+const COUNTS: &str = "trap 'echo INT >>signals' INT
+trap 'echo TERM >>signals' TERM
+(trap 'echo child >>signals' INT; while [ ! -e go ]; do sleep 0.02; done) <&0 &
 echo $$ >pid; touch ready
 while [ ! -e go ]; do sleep 0.02; done
 exit 7
@@ -98,18 +98,18 @@ fn ctrl_c_reaches_the_command_once() {
     scene.appears("ready");
     for received in ["INT\n", "INT\nINT\n"] {
         shell.say("\u{3}");
-        eventually("it is told", || scene.read("told") == received);
+        eventually("the signal arrives", || scene.read("signals") == received);
     }
     scene.create("go");
     eventually("it has ended", || scene.read("code") == "7\n");
-    assert_eq!(scene.read("told"), "INT\nINT\n");
+    assert_eq!(scene.read("signals"), "INT\nINT\n");
     scene.assert_no_keys();
 }
 
 /// Starts no process while it waits: a shell whose child is stopped before its `exec` is not reported as
 /// stopped.
-const READS: &str = "trap 'echo INT >>told' INT
-trap 'echo TERM >>told' TERM
+const READS: &str = "trap 'echo INT >>signals' INT
+trap 'echo TERM >>signals' TERM
 mkfifo go
 echo $$ >pid; : >ready
 read line <go
@@ -132,7 +132,7 @@ fn ctrl_z_stops_and_fg_continues_the_command() {
     eventually("it goes on", || ["S", "R"].contains(&&*state()));
     scene.write("go", "\n");
     eventually("it has ended", || scene.read("code") == "7\n");
-    assert_eq!(scene.read("told"), "");
+    assert_eq!(scene.read("signals"), "");
     scene.assert_no_keys();
 }
 

@@ -12,9 +12,9 @@ use crate::support::{Scene, eventually, program};
 const MEMBER: &str = r#"
 name=$1
 for signal in HUP INT QUIT TERM; do
-    if [ "$2" != obedient ]; then trap '' $signal; else trap "echo $name $signal >>told; exit 42" $signal; fi
+    if [ "$2" != obedient ]; then trap '' $signal; else trap "echo $name $signal >>signals; exit 42" $signal; fi
 done
-for signal in USR1 USR2 WINCH PWR; do trap "echo $name $signal >>told" $signal; done
+for signal in USR1 USR2 WINCH PWR; do trap "echo $name $signal >>signals" $signal; done
 echo $$ >pid-$name.new
 mv pid-$name.new pid-$name
 while :; do
@@ -198,7 +198,7 @@ fn take([name, manners, options, act]: Way, expected: &str) -> String {
 /// How the command and its descendants ended, and the signals that they received.
 fn ends(scene: &Scene) -> String {
     let [command, child, escaped] = MEMBERS.map(|name| {
-        let received = scene.read("told");
+        let received = scene.read("signals");
         let received = received.lines().filter_map(|line| line.strip_prefix(name));
         let mut parts: Vec<_> = received.map(str::trim).collect();
         if is_running(id(scene, name)) {

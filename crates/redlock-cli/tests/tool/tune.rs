@@ -80,8 +80,8 @@ fn a_failed_write_leaves_the_settings_file_unchanged() {
     assert_eq!(scene.read("redlock.toml"), file);
 }
 
-/// The bugs: the file's line endings changed, and a read-only file was detected only after all
-/// measurements.
+/// The bugs: the file's line endings changed, and a file that cannot be rewritten was detected only
+/// after all measurements.
 #[test]
 fn windows_line_endings_are_preserved() {
     let scene = Scene::new(3);
