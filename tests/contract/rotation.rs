@@ -305,7 +305,7 @@ async fn certificate_file_rotation_keeps_held_locks() {
         let reply = cluster.command(node, &set).unwrap();
         if reply.text() != Some("OK") && node == 0 {
             // Before Redis 7 these can only be set one at a time, so such a server has to be restarted.
-            return println!("left out: {reply:?}");
+            return println!("SKIPPED the rotation of certificates: {reply:?}");
         }
         kill_connections(&cluster, node);
     }

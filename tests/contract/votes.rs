@@ -230,7 +230,9 @@ async fn waiters_send_no_attempts_while_a_majority_is_in_quarantine() {
         .collect();
     tokio::time::sleep(TTL / 2).await;
     let sent = calls(&cluster, 2, "set") - before;
-    if !redlock.has_quorum() {
+    if redlock.has_quorum() {
+        println!("SKIPPED the count of attempts: this machine stalled until the quarantine ended");
+    } else {
         assert_eq!(sent, 0, "nothing is sent for what cannot be won");
     }
     for waiter in waiting {

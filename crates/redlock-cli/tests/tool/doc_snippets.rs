@@ -5,7 +5,7 @@ use std::{fs, thread};
 
 use redlock_testing::Data;
 
-use crate::support::{Ended, Scene, assert_like, shell};
+use crate::support::{Ended, Scene, assert_like, report_skipped, shell};
 
 /// The examples of a language in all pages.
 fn examples(language: &str) -> Vec<String> {
@@ -59,8 +59,11 @@ fn documented_systemd_units_are_valid_and_disable_the_start_limit() {
         assert_like(&unit, "[Unit]\n…\nStartLimitIntervalSec=0\n…\n[Service]\n…");
         let unit = unit.replace("/usr/local/bin/redlock", env!("CARGO_BIN_EXE_redlock"));
         scene.write("example.service", &unit);
-        // The unit can be verified only if systemd is installed.
-        let verify = "! command -v systemd-analyze || systemd-analyze verify ./example.service";
+        if scene.shell("command -v systemd-analyze").finish().code != 0 {
+            report_skipped("systemd-analyze is not installed, so a unit was not verified");
+            continue;
+        }
+        let verify = "systemd-analyze verify ./example.service";
         assert_eq!(scene.shell(verify).finish().stderr, "", "{unit}");
     }
 }

@@ -90,6 +90,7 @@ fn measured_clock_rates_match_the_actual_rates_within_their_uncertainty() {
         let Some(ppm) = measured("clock_rate_ppm") else {
             // With round trips this slow, twenty seconds are too short to measure a rate.
             assert!(measured("round_trip_median_ms") > Some(5.0), "{result:#}");
+            crate::support::report_skipped("this machine is too busy to measure a clock rate");
             continue;
         };
         let uncertainty = measured("clock_rate_uncertainty_ppm").unwrap();

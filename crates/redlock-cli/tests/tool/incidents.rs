@@ -155,7 +155,9 @@ fn a_full_or_slow_disk_and_a_downgraded_server_are_diagnosed() {
     let files = fs::read_dir(data(&scene, 2).join("appendonlydir")).unwrap();
     let mut files = files.map(|file| file.unwrap().path());
     let Some(base) = files.find(|file| file.to_string_lossy().contains(".base.")) else {
-        return;
+        return crate::support::report_skipped(
+            "the downgrade needs a server with an AOF base file",
+        );
     };
     let content = fs::read(&base).unwrap();
     let fault = || {

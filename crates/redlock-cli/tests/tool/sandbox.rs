@@ -1,12 +1,10 @@
 //! The tool in its own PID namespace, as under bwrap or firejail, or in a container.
 
-use std::io::Write as _;
-
 use rustix::process::Signal;
 
 use crate::inheritance::with_job_control;
 use crate::processes::{children, kill};
-use crate::support::{Ended, Scene, eventually, shell};
+use crate::support::{Ended, Scene, eventually, report_skipped, shell};
 
 /// Makes a program the first process of a namespace, whose process group is outside.
 const SANDBOX: &str = "unshare --user --map-root-user --pid --fork --mount-proc --kill-child";
@@ -15,11 +13,7 @@ const SANDBOX: &str = "unshare --user --map-root-user --pid --fork --mount-proc 
 fn is_possible() -> bool {
     let probe = Ended::of(&mut shell(&format!("{SANDBOX} true")));
     if probe.code != 0 {
-        let thread = std::thread::current();
-        let test = thread.name().unwrap_or_default();
-        let line = format!("\nSKIPPED {test}: no namespaces: {}\n", probe.stderr.trim());
-        // The harness would hide the `eprintln!` of a test that passes.
-        std::io::stderr().write_all(line.as_bytes()).unwrap();
+        report_skipped(&format!("no namespaces: {}", probe.stderr.trim()));
     }
     probe.code == 0
 }

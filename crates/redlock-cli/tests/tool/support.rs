@@ -532,3 +532,12 @@ impl Ended {
         serde_json::from_str(&self.quietly(code).stdout).unwrap()
     }
 }
+
+/// Reports that the calling test, or a part of it, cannot run on this machine.
+pub(crate) fn report_skipped(reason: &str) {
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or_default();
+    let line = format!("\nSKIPPED {test}: {reason}\n");
+    // The harness would hide the `eprintln!` of a test that passes.
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
