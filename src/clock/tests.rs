@@ -41,6 +41,7 @@ fn times_before_boot_are_representable() {
 #[test]
 fn time_advances_and_random_values_differ() {
     let first = SystemEnv.now();
-    assert!(first <= SystemEnv.now());
+    std::thread::sleep(std::time::Duration::from_millis(50));
+    assert!(first < SystemEnv.now());
     assert_ne!(SystemEnv.random(), SystemEnv.random());
 }

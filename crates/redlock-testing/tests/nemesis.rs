@@ -20,6 +20,7 @@ use redlock_testing::{
     ClientFault, Clients, ClockStep, Data, FaultDuration, Link, Linked, LocalCluster, Nemesis,
     NemesisError, NodeState, Nodes, Refusal, RemoteNodes, Reply,
 };
+use rustix::process::{Pid, WaitOptions, waitpid};
 
 /// TTL of a key, far longer than any test.
 const LONG_MS: &str = "600000";
@@ -300,6 +301,9 @@ fn a_client_process_survives_a_pause_and_can_be_killed_while_paused() {
         .spawn()
         .unwrap();
     ClientFault::Pause.apply(&client).unwrap();
+    let changed = waitpid(Some(Pid::from_child(&client)), WaitOptions::UNTRACED);
+    let (_, status) = changed.unwrap().unwrap();
+    assert!(status.stopped(), "{status:?}");
     ClientFault::Pause.heal(&client).unwrap();
     assert!(client.try_wait().unwrap().is_none());
     // A stopped process can be killed, too.

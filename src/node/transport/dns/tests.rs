@@ -26,9 +26,10 @@ async fn an_address_that_drops_packets_is_not_waited_for() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let refusing = SocketAddr::from(([127, 0, 0, 1], 1));
     let good = listener.local_addr().unwrap();
-    let stream = connect_to_any([silent, refusing, good].into_iter())
-        .await
-        .unwrap();
+    let connecting = connect_to_any([silent, refusing, good].into_iter());
+    // The operating system gives up on the silent address only after more than a minute.
+    let connected = tokio::time::timeout(Duration::from_secs(30), connecting).await;
+    let stream = connected.unwrap().unwrap();
     assert_eq!(stream.peer_addr().unwrap(), good);
     let refused = connect_to_any([refusing].into_iter()).await.unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
