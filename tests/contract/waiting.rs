@@ -169,7 +169,7 @@ fn asked(cluster: &LocalCluster) -> u64 {
 /// A single waiter that was forgotten would sleep for longer than all waits may take. Notifications are also
 /// cheap.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_notifies_a_waiter_in_another_process() {
+async fn a_release_notifies_waiters_of_other_clients() {
     let cluster = servers(5);
     let clients = join_all((0..4).map(|_| client(&cluster))).await;
     // The first release may notify nobody, because nobody knows yet that the lock is contended.

@@ -460,7 +460,7 @@ proptest::proptest! {
 
 /// Clients with other settings come, stay and go.
 #[test]
-fn longest_retention_applies_while_its_client_may_be_active() {
+fn longest_fencing_token_retention_applies_while_its_client_may_be_active() {
     let mut record = NodeRecord::default();
     for (seconds, retention, longest) in
         [(10, 100, 100), (12, 50, 100), (14, 100, 100), (60, 50, 50)]

@@ -238,7 +238,7 @@ fn a_single_attempt_gives_up_if_another_waiter_is_ahead() {
 }
 
 #[test]
-fn a_failed_queue_node_is_skipped_without_failing_the_first_attempt() {
+fn a_new_waiter_tries_the_lock_at_once_if_its_queue_node_fails() {
     let claim = Claim::mutex("job");
     let mut queues = Queues::new();
     queues.mark_wanted_by_others(claim.first_resource());
