@@ -38,7 +38,7 @@ async fn hold(cluster: &LocalCluster, redlock: &Redlock) -> Guard {
 /// The head is dropped around the release: before its notification, between notification and
 /// attempt, or during the attempt; in half of the rounds while it is still joining the queue. The
 /// bug: the notification was lost with the attempt, and the next waiter slept on although the lock
-/// was free. `src/queues/queues_schedules_tests.rs` tests the same within one process.
+/// was free. `src/wait/shuttle_tests.rs` tests the same within one process.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_first_waiter_passes_its_notification_to_another_client() {
     let cluster = servers(3);
