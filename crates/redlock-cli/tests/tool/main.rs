@@ -46,6 +46,8 @@ mod released;
 mod run;
 #[cfg(target_os = "linux")]
 mod run_endings;
+#[cfg(target_os = "linux")]
+mod run_interruptions;
 mod run_refusals;
 mod run_signals;
 #[cfg(target_os = "linux")]

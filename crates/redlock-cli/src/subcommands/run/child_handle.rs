@@ -48,6 +48,15 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// that, the guardian is killed.
 const GUARDIAN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
+/// How often the lease is polled for a renewal within the time that the guardian has left. A
+/// renewal is more urgent the later it succeeds, so the polls get denser towards the deadline.
+const POLLS_PER_TIME_LEFT: u32 = 100;
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
+/// The smallest change of the deadline that is sent to the guardian. Two readings of one deadline
+/// differ slightly, because each reads the clock twice.
+const DEADLINE_CHANGE_MIN: Duration = Duration::from_millis(1);
+
 /// The policy for terminating the command and its descendants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct TerminationPolicy {
@@ -77,6 +86,8 @@ pub(super) struct Command {
     socket: String,
     program: OsString,
     guardian: Pid,
+    /// The last deadline that was sent to the guardian.
+    lease_until: u64,
     pid: Option<Pid>,
     /// The status from `waitpid`, if this process has reaped the command.
     reaped: Option<i32>,
@@ -106,9 +117,10 @@ impl Command {
             socket_address(&socket).and_then(|address| net::UnixListener::bind_addr(&address));
         let listener = listener.map_err(failed)?;
         let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
+        let lease_until = lease_deadline_nanos(guard);
         let config = GuardianConfig {
             group,
-            lease_until: lease_deadline_nanos(guard),
+            lease_until,
             ending,
         };
         // Numbers and flags can always be serialized.
@@ -152,6 +164,7 @@ impl Command {
             socket,
             program,
             guardian,
+            lease_until,
             pid,
             reaped,
             descendants,
@@ -199,12 +212,22 @@ impl Command {
         self.channel.send(&ToGuardian::End).await;
     }
 
-    pub(super) async fn send_deadline(&mut self, guard: &Guard) {
-        if guard.is_valid() {
-            self.channel
-                .send(&ToGuardian::LeaseUntil(lease_deadline_nanos(guard)))
-                .await;
+    /// Sends the lease's deadline to the guardian if it has changed. Returns the time until the
+    /// next call is due.
+    pub(super) async fn update_deadline(&mut self, guard: &Guard) -> Duration {
+        let lease_until = lease_deadline_nanos(guard);
+        let change = Duration::from_nanos(lease_until.abs_diff(self.lease_until));
+        if change >= DEADLINE_CHANGE_MIN && guard.is_valid() {
+            self.lease_until = lease_until;
+            let message = ToGuardian::LeaseUntil(lease_until);
+            self.channel.send(&message).await;
         }
+        (guard.remaining() / POLLS_PER_TIME_LEFT).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+    }
+
+    /// Returns the names of the descendants that are running.
+    pub(super) fn running_names(&self) -> Vec<String> {
+        self.descendants.running_names()
     }
 
     /// Kills an unresponsive guardian, which also kills the command.
@@ -221,9 +244,9 @@ impl Command {
         }
     }
 
-    /// Terminates the descendants that a killed guardian has left behind. The kernel has already
-    /// killed the command itself. Returns the command's status and the processes that could not be
-    /// killed.
+    /// Terminates the processes that a killed guardian has left behind. On Linux, the kernel has
+    /// already killed the command itself, unless the command has changed its user or group. Returns
+    /// the command's status and the processes that could not be killed.
     pub(super) async fn terminate_without_guardian(
         &mut self,
         reaper: &mut Reaper,

@@ -2,6 +2,19 @@
 //!
 //! Every descendant of the command is also a descendant of the guardian. The guardian outlives
 //! `redlock run`, even if that is killed, so it can always terminate them.
+//!
+//! A command may handle SIGTERM and exit with 0, so its status does not show that it was cut short.
+//! The guardian therefore sends its reason before each signal that `redlock run` has not asked for.
+//! This table lists all signals other than forwarded ones:
+//!
+//! | cause | message | `redlock run` then |
+//! |---|---|---|
+//! | the lock is lost | receives [`ToGuardian::End`] | reports the loss, and exits with 74 |
+//! | the guardian's deadline passes | [`FromGuardian::DeadlinePassed`] | does the same |
+//! | the command has exited before its descendants | [`FromGuardian::Left`] | names them, and exits with the command's code |
+//! | `--kill-after` passes after a forwarded SIGTERM | [`FromGuardian::Overdue`] | does the same |
+//! | the guardian dies | EOF at `redlock run` | terminates the rest, says so, and fails |
+//! | `redlock run` dies | EOF at the guardian | has the status of a killed process |
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -144,7 +157,7 @@ enum State {
     Running,
     /// The command has exited by itself. Its descendants have until this instant to exit too.
     Lingering(Instant),
-    /// The command and its descendants have been sent SIGTERM.
+    /// The command and its descendants have been sent SIGTERM or SIGKILL.
     Terminating,
 }
 
@@ -233,15 +246,22 @@ impl Guardian {
                     .await;
                 return LoopControl::Exit;
             }
+            if self.state != State::Terminating {
+                let names = self.descendants.running_names();
+                self.wire.send(&FromGuardian::Overdue(names)).await;
+                self.state = State::Terminating;
+            }
             self.descendants.signal_all(Signal::KILL);
             self.signal_unlisted_command(Signal::KILL);
             return LoopControl::Continue;
         }
+        let has_deadline_passed = clock::now() >= self.config.lease_until;
         match self.state {
-            State::Running | State::Lingering(_) if clock::now() >= self.config.lease_until => {
+            State::Running if has_deadline_passed => {
+                self.wire.send(&FromGuardian::DeadlinePassed).await;
                 self.terminate(now, self.config.ending.kill_after);
             }
-            State::Lingering(until) if now >= until => {
+            State::Lingering(until) if now >= until || has_deadline_passed => {
                 self.wire
                     .send(&FromGuardian::Left(self.descendants.running_names()))
                     .await;

@@ -30,8 +30,14 @@ pub(super) enum FromGuardian {
     NotStarted(i32),
     /// The command has exited with this raw `waitpid` status. Its descendants may still be running.
     Ended(i32),
+    /// The last deadline that the guardian received has passed, and the guardian is terminating the
+    /// command. The lease itself may be valid, if its renewal did not reach the guardian in time.
+    DeadlinePassed,
     /// The command left these processes running, and the guardian is terminating them.
     Left(Vec<String>),
+    /// These processes have outlived `--kill-after` after a forwarded SIGTERM, and the guardian is
+    /// killing them.
+    Overdue(Vec<String>),
     /// No descendant of the command is left.
     Gone,
     /// These processes could not be killed, and the guardian has given up.

@@ -11,20 +11,15 @@ use std::time::Duration;
 use redlock_console::output::setting;
 use redlock_console::processes::{adopt_orphans, now};
 use redlock_console::{Exit, Failure};
-use redlock_quorum::{ExtendError, Guard, Loss, Released};
+use redlock_quorum::{ExtendError, Guard, Released};
 use rustix::process::Signal;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use super::child_handle::{Command, EnvVariable};
 use super::guardian_protocol::FromGuardian;
 use super::options::{Client, ProcessEvents};
 use super::terminal_modes::SavedTerminalModes;
 
-/// How many times per TTL the lease deadline is sent to the guardian. For comparison, the lease is
-/// renewed after a third of the TTL.
-const DEADLINE_UPDATES_PER_TTL: u32 = 10;
-const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);
-const UPDATE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long after a forwarded SIGTERM a command that still runs is reported: well before
 /// `docker stop` kills the container, which it does after 10 s.
 const SLOW_STOP: Duration = Duration::from_secs(5);
@@ -49,10 +44,19 @@ pub(super) struct MinimumHold {
 /// The outcome of a command.
 struct CommandOutcome {
     status: ExitStatus,
-    loss: Option<Loss>,
+    interruption: Option<Interruption>,
     /// Whether a signal was forwarded to the command. If so, a SIGKILL may be due to
     /// `--kill-after`.
     was_signalled: bool,
+}
+
+/// Why redlock has terminated a command of its own accord. The status of such a command does not
+/// show whether its work is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Interruption {
+    /// The guard has reported a loss, or the guardian's deadline has passed.
+    LockLost,
+    GuardianDied,
 }
 
 impl Job<'_> {
@@ -73,25 +77,33 @@ impl Job<'_> {
         let reaper = &mut events.reaper;
         let mut command = Command::start(command, &self.guard, variables, ending, reaper).await?;
         let CommandOutcome {
-            status,
-            loss,
+            mut status,
+            interruption,
             was_signalled,
         } = self.wait_for_exit(&mut command, events).await?;
         if let Some(failure) = command.exec_failure() {
             return Err(failure);
         }
         if let Some(terminal) = terminal
-            && (loss.is_some() || status.signal().is_some())
+            && (interruption.is_some() || status.signal().is_some())
         {
             terminal.restore();
         }
         // Check the guard even if no loss was reported. After a machine suspend, we may notice the
         // command's exit before the report that the lease has expired.
-        if loss.is_some() || !self.guard.is_valid() {
-            return Err(self.lock_lost_failure(status, loss.as_ref()));
+        if interruption == Some(Interruption::LockLost) || !self.guard.is_valid() {
+            return Err(self.lock_lost_failure(status));
         }
-        // Report a possible OOM kill, which the kernel only writes to its own log.
-        if Exit::of_command(status) == Exit::by_signal(Signal::KILL) && !was_signalled {
+        if interruption == Some(Interruption::GuardianDied) {
+            self.client.report.notice(format_args!(
+                "redlock's guardian process was killed, so the command was terminated. Check for \
+                 unfinished work. The command ended with {status}"
+            ));
+            if status.success() {
+                status = killed_status();
+            }
+        } else if Exit::of_command(status) == Exit::by_signal(Signal::KILL) && !was_signalled {
+            // Report a possible OOM kill, which the kernel only writes to its own log.
             self.client.report.notice(
                 "the command was killed (SIGKILL), but not by redlock. The cause may be the \
                  kernel's out-of-memory killer; check `dmesg`",
@@ -119,14 +131,10 @@ impl Job<'_> {
             is_ending,
         } = events;
         let ending = self.client.ending;
-        let ttl = self.client.settings.ttl();
         let mut ended = None;
-        let mut loss = None;
+        let mut interruption = None;
         let mut was_signalled = false;
-        let mut tick = interval(
-            (ttl / DEADLINE_UPDATES_PER_TTL).clamp(UPDATE_INTERVAL_MIN, UPDATE_INTERVAL_MAX),
-        );
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut deadline_poll = pin!(sleep(Duration::ZERO));
         let mut patience = pin!(sleep(FOR_EVER));
         let mut slow_stop = pin!(sleep(FOR_EVER));
         let mut has_forwarded_term = false;
@@ -141,11 +149,16 @@ impl Job<'_> {
                     }
                     Some(FromGuardian::Ended(status)) => {
                         ended = Some(ExitStatus::from_raw(status));
-                        if ending.leave_running && loss.is_none() {
+                        if ending.leave_running && interruption.is_none() {
                             break;
                         }
                     }
+                    Some(FromGuardian::DeadlinePassed) => {
+                        interruption = Some(Interruption::LockLost);
+                        patience.as_mut().reset(now() + ending.max_duration());
+                    }
                     Some(FromGuardian::Left(names)) => self.report_leftovers(&names),
+                    Some(FromGuardian::Overdue(names)) => self.report_overdue(&names),
                     Some(FromGuardian::Gone) => break,
                     Some(FromGuardian::Stuck(names)) => {
                         *is_ending |= !names.is_empty();
@@ -153,6 +166,11 @@ impl Job<'_> {
                         break;
                     }
                     None => {
+                        if ended.is_none() {
+                            interruption.get_or_insert(Interruption::GuardianDied);
+                        } else if interruption.is_none() {
+                            self.report_leftovers(&command.running_names());
+                        }
                         let (status, stuck) = command.terminate_without_guardian(reaper).await;
                         ended = ended.or(Some(status));
                         *is_ending |= !stuck.is_empty();
@@ -160,8 +178,8 @@ impl Job<'_> {
                         break;
                     }
                 },
-                lost = self.guard.lost(), if loss.is_none() => {
-                    loss = Some(lost);
+                _ = self.guard.lost(), if interruption.is_none() => {
+                    interruption = Some(Interruption::LockLost);
                     command.terminate().await;
                     patience.as_mut().reset(now() + ending.max_duration());
                 }
@@ -174,11 +192,14 @@ impl Job<'_> {
                         slow_stop.as_mut().reset(now() + SLOW_STOP);
                     }
                 }
-                () = slow_stop.as_mut(), if ended.is_none() && loss.is_none() => {
+                () = slow_stop.as_mut(), if ended.is_none() && interruption.is_none() => {
                     self.report_slow_stop();
                     slow_stop.as_mut().reset(now() + FOR_EVER);
                 }
-                _ = tick.tick() => command.send_deadline(&self.guard).await,
+                () = deadline_poll.as_mut(), if interruption.is_none() => {
+                    let pause = command.update_deadline(&self.guard).await;
+                    deadline_poll.as_mut().reset(now() + pause);
+                }
                 () = reaper.wait_for_child_exit() => command.reap_children(),
                 () = patience.as_mut() => {
                     command.kill_guardian();
@@ -187,8 +208,8 @@ impl Job<'_> {
             }
         }
         Ok(CommandOutcome {
-            status: ended.unwrap_or_else(|| ExitStatus::from_raw(Signal::KILL.as_raw())),
-            loss,
+            status: ended.unwrap_or_else(killed_status),
+            interruption,
             was_signalled,
         })
     }
@@ -214,6 +235,17 @@ impl Job<'_> {
         }
     }
 
+    fn report_overdue(&self, names: &[String]) {
+        if !names.is_empty() {
+            self.client.report.notice(format_args!(
+                "these processes are still running {} after SIGTERM, and get SIGKILL (see \
+                 --kill-after): {}",
+                setting(self.client.ending.kill_after),
+                names.join(", ")
+            ));
+        }
+    }
+
     fn report_unkillable(&self, names: &[String]) {
         if !names.is_empty() {
             self.client.report.notice(format_args!(
@@ -224,12 +256,19 @@ impl Job<'_> {
         }
     }
 
-    fn lock_lost_failure(&self, command: ExitStatus, loss: Option<&Loss>) -> Failure {
+    fn lock_lost_failure(&self, command: ExitStatus) -> Failure {
         let key = self.guard.resource().to_owned();
+        let loss = self.guard.check().err();
+        if loss.is_none() {
+            self.client.report.notice(format_args!(
+                "the lock on {key:?} was renewed too late to keep the command running. The nodes \
+                 or this host were unresponsive for most of the TTL; see --ttl"
+            ));
+        }
         Failure::LockLost {
             key,
             command,
-            loss: loss.cloned().map(Box::new),
+            loss: loss.map(Box::new),
         }
     }
 
@@ -296,4 +335,9 @@ impl Job<'_> {
         }
         Ok(Exit::of_command(status))
     }
+}
+
+/// The status of a process that SIGKILL has ended.
+fn killed_status() -> ExitStatus {
+    ExitStatus::from_raw(Signal::KILL.as_raw())
 }

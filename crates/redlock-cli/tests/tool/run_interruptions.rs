@@ -1,0 +1,126 @@
+//! A command that redlock terminates of its own accord is reported, even if it then exits with 0.
+
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use crate::processes::{children, kill};
+use crate::support::{Running, Scene, eventually};
+
+/// A command that handles SIGTERM by exiting with 0. It ends by itself when `go` exists.
+const GRACEFUL: &str = "
+    trap 'touch aborted; exit 0' TERM
+    echo >>ran
+    until [ -e go ]; do sleep 0.02; done";
+
+/// The time until the lock's key expires on the only node.
+fn time_left(scene: &Scene) -> Duration {
+    let millis = scene.redis(0, "PTTL k").int().unwrap();
+    Duration::from_millis(millis.try_into().unwrap_or(0))
+}
+
+/// Returns a few milliseconds after the next renewal.
+fn await_renewal(scene: &Scene) {
+    let mut before = time_left(scene);
+    loop {
+        sleep(Duration::from_millis(2));
+        let left = time_left(scene);
+        if left > before || left.is_zero() {
+            return sleep(Duration::from_millis(3));
+        }
+        before = left;
+    }
+}
+
+/// Pauses the tool right after a renewal, until its guardian has terminated the command. The
+/// guardian has usually not received that renewal, so the tool resumes with a valid lease.
+fn pause_until_aborted(scene: &Scene, arguments: &str) -> Running {
+    let tool = scene.script(&format!("{arguments} --ttl=8s k"), GRACEFUL);
+    scene.appears("ran");
+    await_renewal(scene);
+    tool.signal(Signal::STOP);
+    scene.appears("aborted");
+    tool.signal(Signal::CONT);
+    tool
+}
+
+/// The bug: the tool found its guard valid, exited with the command's 0, and left the lock held as
+/// that of a finished job. A leader exited instead of campaigning again.
+#[test]
+fn a_command_that_the_guardian_ends_at_its_deadline_has_lost_its_lock() {
+    thread::scope(|scope| {
+        for arguments in ["run --hold-at-least=1h", "run --leave-running"] {
+            scope.spawn(move || {
+                let scene = Scene::new(1);
+                let ended = pause_until_aborted(&scene, arguments).finish();
+                ended.tells(74, "…was lost while the command ran…exit status: 0…");
+                scene.assert_no_keys();
+            });
+        }
+        let scene = Scene::new(1);
+        let mut leader = pause_until_aborted(&scene, "elect");
+        eventually("a second term", || {
+            scene.read("ran") == "\n\n" || leader.is_over()
+        });
+        scene.create("go");
+        leader.finish().tells(0, "…was lost…Campaigning for…");
+    });
+}
+
+/// The bug: the guardian got the deadline once per second, so it missed a renewal in the lease's
+/// last second.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "measures another process")]
+fn a_renewal_in_the_last_second_of_a_lease_keeps_the_command_running() {
+    let scene = Scene::new(1);
+    let tool = scene.script("run k", GRACEFUL);
+    scene.appears("ran");
+    await_renewal(&scene);
+    sleep(Duration::from_millis(1200));
+    tool.signal(Signal::STOP);
+    let expiry = Instant::now() + time_left(&scene);
+    let until_expiry = || expiry.saturating_duration_since(Instant::now());
+    sleep(until_expiry().saturating_sub(Duration::from_millis(950)));
+    tool.signal(Signal::CONT);
+    eventually("the lease is renewed or over", || {
+        time_left(&scene) > Duration::from_secs(1) || until_expiry().is_zero()
+    });
+    // A busy machine may delay the renewal. The lock may then be lost, but never in silence.
+    let was_renewed_in_time = until_expiry() > Duration::from_millis(700);
+    sleep(until_expiry() + Duration::from_millis(200));
+    scene.create("go");
+    let ended = tool.finish();
+    if was_renewed_in_time || ended.code != 74 {
+        ended.quietly(0);
+        assert!(!scene.has("aborted"));
+    }
+}
+
+/// The kernel kills a command with its guardian, unless the command has changed its user or, as
+/// here, opted out.
+///
+/// The bug: such a command got SIGTERM, and its exit code 0 counted as a success.
+#[test]
+fn a_command_that_outlives_its_guardian_is_terminated_and_fails() {
+    let scene = Scene::new(1);
+    scene.write("command", GRACEFUL);
+    let tool = scene.start("run k -- setpriv --pdeathsig clear sh command");
+    scene.appears("ran");
+    kill(children(tool.id())[0], Signal::KILL);
+    let ended = tool.finish();
+    ended.tells(137, "…guardian process was killed…exit status: 0\n");
+    assert!(scene.has("aborted"));
+}
+
+#[test]
+fn the_sigkill_of_kill_after_is_reported_and_keeps_the_minimum_hold() {
+    let scene = Scene::new(1);
+    let deaf = "trap '' TERM; touch ready; exec sleep 600";
+    let tool = scene.script("run --kill-after=100ms --hold-at-least=1h k", deaf);
+    scene.appears("ready");
+    tool.signal(Signal::TERM);
+    let ended = tool.finish();
+    ended.tells(137, "…still running 100ms after SIGTERM, and get SIGKILL…");
+    assert!(time_left(&scene) > Duration::from_secs(60));
+}
