@@ -1,7 +1,8 @@
 #!/bin/sh
 # The checks that take too long for each change. Runs them one after the other, continues after a failure, and ends with
 # a table: part, verdict, time. A part that passed on the same sources is not run again, so that an interrupted run can
-# be resumed. A part that takes three times as long as it should is stopped, and has failed.
+# be resumed. A part that takes three times as long as it should is stopped, and has failed. The exit code is 0 only if
+# every part has passed, so a part that cannot run on this machine fails the run too.
 #
 #   scripts/deep.sh                      all parts
 #   scripts/deep.sh NAME...              these, whether they have passed or not
@@ -10,8 +11,12 @@
 # The output of each part is in target/deep/NAME.log.
 set -eu
 
+# Exit code of a part that needs something that this machine does not have. The tool `redlock`, whose exit codes the parts
+# pass on, does not use it.
+export MISSING=99
+
 # Fields: name, estimated minutes on two cores, command. Sorted by minutes. These checks are too long for this list:
-# `make mutants`, `make model`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
+# `make mutants`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
 parts() {
     cat <<'END'
 alerts       1  sh scripts/alerts.sh
@@ -19,7 +24,7 @@ deny         1  sh scripts/deny.sh
 stores       4  sh scripts/stores.sh
 recovery     4  make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 features     4  make features
-counts       4  make counts
+counts       4  valgrind --version || exit $MISSING; make counts
 shop         5  make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  make schedules
 fuzz         5  make fuzz
@@ -33,6 +38,7 @@ histories    10 make histories
 newest       10 sh scripts/newest.sh --test contract --test tool
 sim-bugs     10 make sim-bugs
 released     14 make released
+model        45 make model
 END
 }
 
@@ -76,11 +82,16 @@ named() {
 
 # The sources as they are, committed or not.
 sources() {
-    { git rev-parse 'HEAD^{tree}' && git diff HEAD; } | git hash-object --stdin
+    {
+        git rev-parse 'HEAD^{tree}'
+        git diff HEAD
+        git ls-files --others --exclude-standard | git hash-object --stdin-paths
+    } | git hash-object --stdin
 }
 
 run_part() {
-    name=$1 log=$logs/$1.log began=$(date +%s)
+    name=$1 log=$logs/$1.log began=$(date +%s) tested=$(sources)
+    rm -f "$logs/$name.passed"
     command=$(parts | sed -n "s/^$name  *[0-9]*  *//p")
     limit=$((3 * $(parts | sed -n "s/^$name  *\([0-9]*\) .*/\1/p")))
     echo "deep: $name: $command (output in $log)"
@@ -97,16 +108,13 @@ run_part() {
     wait "$pid" || status=$?
     trap - INT TERM
     case $status in
-        0) verdict=passed && sources >"$logs/$name.passed" ;;
-        124) verdict="FAILED: not done after $limit min, see $log" && rm -f "$logs/$name.passed" && tail -n 15 "$log" ;;
-        "$MISSING") verdict="not here: $(tail -n 1 "$log")" ;;
-        *) verdict="FAILED ($status), see $log" && rm -f "$logs/$name.passed" && tail -n 15 "$log" ;;
+        0) verdict=passed && echo "$tested" >"$logs/$name.passed" ;;
+        124) verdict="FAILED: not done after $limit min, see $log" && tail -n 15 "$log" ;;
+        "$MISSING") verdict="NOT RUN: $(tail -n 1 "$log")" ;;
+        *) verdict="FAILED ($status), see $log" && tail -n 15 "$log" ;;
     esac
     row "$name" "$verdict" $(($(date +%s) - began))
 }
-
-# Exit code of a part that needs something that this machine does not have.
-MISSING=69
 
 row() {
     printf '%-13s %5s  %s\n' "$1" "$(printf '%d:%02d' $(($3 / 60)) $(($3 % 60)))" "$2" | tee -a "$table"
@@ -116,7 +124,7 @@ end() {
     printf '\npart           time  verdict\n'
     cat "$table"
     row total "" $(($(date +%s) - start))
-    ! grep -q FAILED "$table"
+    ! grep -q -e FAILED -e 'NOT RUN' "$table"
 }
 
 main "$@"

@@ -4,7 +4,7 @@
 set -eu
 
 # Exit code for what this machine does not have, as in deep.sh.
-MISSING=69
+MISSING=99
 
 cd "$(dirname -- "$0")/.."
 deny=$(command -v cargo-deny) || {

@@ -45,6 +45,7 @@ if docker image inspect redlock-node:local >/dev/null 2>&1; then
     export REDLOCK_NODE_IMAGE="${REDLOCK_NODE_IMAGE:-redlock-node:local}"
 fi
 scenarios=$("$@" chaos --list | cut -d ' ' -f 1)
+[ -n "$scenarios" ] || fail "redlock chaos --list has printed no scenario"
 sh "$here/docker/nodes.sh" up durable >/dev/null
 trap 'remove_others; sh "$here/docker/nodes.sh" down >/dev/null 2>&1' EXIT
 trap 'exit 1' HUP INT TERM

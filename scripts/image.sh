@@ -6,7 +6,7 @@
 # CA_CERTIFICATES names the bundle of CA certificates; by default it is this machine's.
 set -eu
 
-MISSING=69 # as in deep.sh
+MISSING=99 # as in deep.sh
 
 missing() {
     echo "image: $*" >&2

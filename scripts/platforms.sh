@@ -5,10 +5,10 @@
 #   scripts/platforms.sh            all platforms
 #   scripts/platforms.sh NAME...    these, of: aarch64 windows musl macos armv7
 #
-# Rust and zig come from conda-forge, and are installed below target/platforms. Exits with 69 if a program is missing.
+# Rust and zig come from conda-forge, and are installed below target/platforms. Exits with 99 if a program is missing.
 set -eu
 
-MISSING=69 # as in deep.sh
+MISSING=99 # as in deep.sh
 ALL="aarch64 windows musl macos armv7"
 DEBIAN_PACKAGES="wine wine64 gcc-mingw-w64-x86-64-win32 qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross"
 # For the targets whose standard library conda-forge does not have.

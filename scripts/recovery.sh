@@ -64,7 +64,8 @@ lose_most_nodes() {
 remove_keys() {
     host=a
     run_printed key-formats 's/^ *\$ (redis-cli DEL .*)/\1/p'
-    for key in $(redis-cli KEYS '*'); do
+    keys=$(redis-cli KEYS '*')
+    for key in $keys; do
         [ "$(redis-cli TTL "$key")" != -1 ] || fail "the key $key stays forever"
     done
 }
