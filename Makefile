@@ -12,6 +12,10 @@ REDLOCK := $(TARGET)/debug/redlock
 # Tests send signals. A program that a script starts in the background would inherit a disposition that ignores them.
 DEFAULT_SIGNALS := $(shell env --default-signal true 2>/dev/null && echo env --default-signal)
 
+# `cargo test FILTER` succeeds if no test matches, as after a rename. This end of a pipe succeeds only if the last summary of
+# the one test program reports success, and at least one test.
+SOME_PASSED = perl -pe 'BEGIN { $$| = 1 } $$ok = /ok\. [1-9]/ if /^test result: /; END { warn "a test has failed, or none has run\n" if $$? = !$$ok }'
+
 # Most tests wait for servers, so that many run side by side.
 export RUST_TEST_THREADS ?= 10
 
@@ -44,10 +48,11 @@ test: setup ## run the tests that every change must pass, against real servers; 
 	$(DEFAULT_SIGNALS) $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
 
 # Redis 8.4 and Valkey 9 release a lock with a native command, which older servers lack.
-CORE_CONTRACT := common_cases:: faults:: leaks:: runtimes:: server_variants:: token_lock:: waiting::
-current-server: ## run the core contract tests on a current Redis, which micromamba installs into target/servers
+# Each of these modules is a prerequisite, so that a renamed module is not skipped in silence.
+CORE_CONTRACT := common_cases faults leaks runtimes server_variants token_lock waiting
+current-server: $(CORE_CONTRACT:%=tests/contract/%.rs) ## run the core contract tests on a current Redis, which micromamba installs into target/servers
 	@sh scripts/servers.sh redis-8
-	REDIS_SERVER=$$(sh scripts/servers.sh --path redis-8) $(DEFAULT_SIGNALS) $(CARGO) test $(TESTED) --test contract -- $(CORE_CONTRACT)
+	REDIS_SERVER=$$(sh scripts/servers.sh --path redis-8) $(DEFAULT_SIGNALS) $(CARGO) test $(TESTED) --test contract -- $(CORE_CONTRACT:=::)
 
 check: fmt clippy doc crates patch locks pasted api ## check formatting, clippy, rustdoc, the number of dependencies, the manual's code and the public API
 
@@ -117,7 +122,7 @@ chaos: setup ## DURATION (60s) of random faults for CLIENTS (16) on local nodes;
 		chaos --scenario random --duration $(DURATION) --clients $(CLIENTS) $(ARGS)
 
 planted: setup ## build a client with planted bugs, and check that `redlock chaos` finds them
-	RUSTFLAGS="--cfg redlock_planted" sh scripts/planted.sh $(CARGO) test --locked -p redlock-cli --test planted -- --test-threads 1
+	RUSTFLAGS="--cfg redlock_planted" sh scripts/planted.sh $(CARGO) test --locked -p redlock-cli --test planted -- --test-threads 1 | $(SOME_PASSED)
 
 servers: ## build or install all available server versions into target/servers; SERVERS="NAME ..." selects some
 	@sh scripts/servers.sh $(SERVERS)
@@ -125,8 +130,8 @@ servers: ## build or install all available server versions into target/servers; 
 matrix: servers ## run the tests on each of these servers, and write the table in docs/servers.md; SUITE=contract is faster
 	@TESTED="$(TESTED)" $(DEFAULT_SIGNALS) sh scripts/matrix.sh $(SERVERS)
 
-model: ## search the models of fencing, of the guards and of a changing node list to their full bounds; prints the numbers of states
-	$(CARGO) test --release --locked -p redlock-proto --lib models:: -- --nocapture --test-threads 1
+model: ## search all scenarios of the models of fencing, of the guards and of a changing node list; prints the numbers of states
+	$(CARGO) test --release --locked -p redlock-proto --lib models:: -- --nocapture --test-threads 1 | $(SOME_PASSED)
 
 mutants: ## run mutation tests on redlock-proto; PATHS="lease votes" or SHARD=K/N tests a part; resumes after an interruption
 	@SHARD=$(SHARD) sh scripts/mutants.sh $(PATHS)
@@ -134,7 +139,7 @@ mutants: ## run mutation tests on redlock-proto; PATHS="lease votes" or SHARD=K/
 SCHEDULES ?= 4000
 schedules: ## explore thread interleavings with Shuttle: all of them in small tests, SCHEDULES (4000) in the others
 	RUSTFLAGS="--cfg redlock_shuttle" SCHEDULES=$(SCHEDULES) \
-		sh scripts/planted.sh $(CARGO) test --locked -p redlock-quorum --lib shuttle_tests::
+		sh scripts/planted.sh $(CARGO) test --locked -p redlock-quorum --lib shuttle_tests:: | $(SOME_PASSED)
 
 # Coverage without cargo-fuzz and without a nightly compiler: the flags that it would pass, for the target alone.
 FUZZ_SECONDS ?= 30
@@ -150,15 +155,15 @@ SEEDS ?= 1000
 SIM := $(if $(BUG),SIM_BUG=$(BUG)) $(if $(FAULTS),SIM_FAULTS=$(FAULTS)) $(if $(WIRE),SIM_WIRE=1) $(if $(FROM),SIM_FROM=$(FROM))
 sim: ## simulate SEEDS (1000) runs of clients, nodes and faults; SEED=7 prints the trace of one run
 	$(SIM) $(if $(SEED),SIM_SEED=$(SEED),SIM_SEEDS=$(SEEDS)) $(if $(BUG),sh scripts/planted.sh) $(CARGO) test --profile sim --locked -p redlock-quorum --lib \
-		simulation::tests::oracles_hold -- --nocapture
+		simulation::tests::oracles_hold -- --nocapture | $(SOME_PASSED)
 
 histories: ## check histories of documented maintenance: 10,000 on the state machine, and SEEDS (1000) in the simulation
-	HISTORIES=10000 $(CARGO) test --release --locked -p redlock-proto --lib history_tests
-	SIM_SEEDS=$(SEEDS) $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::maintenance -- --nocapture
+	HISTORIES=10000 $(CARGO) test --release --locked -p redlock-proto --lib history_tests | $(SOME_PASSED)
+	SIM_SEEDS=$(SEEDS) $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::maintenance -- --nocapture | $(SOME_PASSED)
 
 LIMIT ?= 10000
 sim-bugs: ## check that the simulation finds each planted bug within LIMIT (10000) seeds
-	SIM_BUGS=$(LIMIT) sh scripts/planted.sh $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::tests::planted -- --nocapture
+	SIM_BUGS=$(LIMIT) sh scripts/planted.sh $(CARGO) test --profile sim --locked -p redlock-quorum --lib simulation::tests::planted -- --nocapture | $(SOME_PASSED)
 
 fuzz: ## fuzz the settings parser and the handling of replies, for FUZZ_SECONDS (30) each; needs a C++ compiler
 	RUSTFLAGS="$(FUZZ_FLAGS)" $(CARGO) build --locked --manifest-path fuzz/Cargo.toml --release \
