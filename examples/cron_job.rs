@@ -2,7 +2,7 @@
 //!
 //! `cargo run -p redlock-examples --example cron_job`
 //!
-//! The code to copy is in `recipes/periodic_job.rs`; docs/guide.md, "Periodic jobs" explains it.
+//! docs/guide.md, "Periodic jobs" explains what happens in each kind of failure.
 //!
 //! Without `REDLOCK_NODES`, the example starts three local nodes, and simulates four hosts with
 //! different clocks for two nights, with a node down in the second night. The exit code is 0 only
@@ -11,20 +11,20 @@
 
 #![allow(unreachable_pub, reason = "the recipes are the text of the guide")]
 
-#[path = "recipes/periodic_job.rs"]
-mod periodic_job;
 #[path = "recipes/worker_shutdown.rs"]
 mod worker_shutdown;
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
+use redlock_quorum::{Guard, Redlock, TickOutcome};
 use tokio::task::JoinSet;
 
 const JOB: &str = "lock:report";
 const INTERVAL: Duration = Duration::from_secs(2);
+/// The limit of a run. Without it, a run that hangs would stop the job on all replicas.
+const MAX_HOLD: Duration = Duration::from_secs(20);
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -35,15 +35,23 @@ async fn main() -> Result<()> {
 }
 
 async fn run_replica(nodes: &str) -> Result<()> {
+    // Ticks that fail or are skipped appear in this log.
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .init();
     let redlock = Redlock::connect(nodes.split(',')).await?;
-    let schedule = periodic_job::run_every(redlock.clone(), JOB, INTERVAL, make_report);
-    let schedule = tokio::spawn(schedule);
+    let job = redlock.periodic_job(JOB)?.max_hold(MAX_HOLD);
+    let schedule = tokio::spawn(job.run_every(INTERVAL, make_report)?);
     worker_shutdown::drain_on_sigterm(redlock).await?;
     Ok(schedule.await?)
 }
 
-async fn make_report(tick: Duration) -> Result<()> {
-    println!("making the report of {}", tick.as_secs());
+async fn make_report(tick: SystemTime, guard: &Guard) -> Result<()> {
+    let tick = tick.duration_since(UNIX_EPOCH)?.as_secs();
+    println!(
+        "making the report of {tick}, with fencing token {}",
+        guard.fence()
+    );
     tokio::time::sleep(Duration::from_millis(500)).await;
     println!("done");
     Ok(())
@@ -59,7 +67,7 @@ async fn run_demo() -> Result<()> {
             cluster.kill(0)?;
         }
         println!("The {night} night:");
-        let tick = UNIX_EPOCH.elapsed()?;
+        let tick = UNIX_EPOCH + UNIX_EPOCH.elapsed()?;
         let mut hosts = JoinSet::new();
         for (host, late) in [("alpha", 0), ("beta", 10), ("gamma", 500), ("delta", 1500)] {
             let redlock = Redlock::connect(cluster.urls()).await?;
@@ -77,21 +85,20 @@ async fn run_demo() -> Result<()> {
 async fn simulate_host(
     redlock: Redlock,
     host: &str,
-    tick: Duration,
+    tick: SystemTime,
     late: Duration,
 ) -> Result<u32> {
     tokio::time::sleep(late).await;
     let host = format!("  {host:>5}, {:>4} ms late", late.as_millis());
-    let mut runs = 0;
-    periodic_job::run_once(&redlock, JOB, tick, || async {
+    let job = redlock.periodic_job(JOB)?.max_hold(MAX_HOLD);
+    let run = job.run_once(tick, async |_, _| {
         println!("{host}: I make the report.");
-        runs += 1;
-        Ok(())
-    })
-    .await?;
-    if runs == 0 {
+        anyhow::Ok(())
+    });
+    let outcome = run.await?;
+    if outcome == TickOutcome::AlreadyClaimed {
         println!("{host}: another host does.");
     }
     redlock.shutdown().await;
-    Ok(runs)
+    Ok(u32::from(outcome == TickOutcome::Ran(())))
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::{BoxFuture, FutureExt};
 use redlock_sim::{ConnectionId, Server, Settings, WallTime};
@@ -134,6 +134,13 @@ impl InProcessCluster {
             .nodes(["redis://a", "redis://b", "redis://c"])
             .settings_or_first_error()?;
         Ok(settings.connect_via(Arc::new(self.0.time), self).await)
+    }
+
+    /// The wall clock of the nodes and their clients. It follows tokio's time, and may be far ahead
+    /// of the system's clock. Use it for the ticks of a [`PeriodicJob`](crate::PeriodicJob).
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(self.0.time.wall_micros())
     }
 
     /// Simulates another client that holds the lock and never lets it expire. `key` is the lock's

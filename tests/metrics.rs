@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use metrics_exporter_prometheus_0_18::PrometheusBuilder as Older;
@@ -231,4 +231,30 @@ async fn leader_gauge_is_one_only_while_a_background_campaign_leads() {
     assert_eq!(value(&page, "redlock_leader, election=mails"), 1.0);
     campaign.resign().await;
     assert!(page.render().contains(following), "{}", page.render());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_gauge_of_a_periodic_job_has_the_time_of_its_last_success() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let page = recorder.handle();
+    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let cluster = InProcessCluster::new();
+    let job = cluster.connect().await.periodic_job("report").unwrap();
+    let fail = async || {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let run = job.run_once(cluster.now(), async |_, _| Err::<(), _>("no table"));
+        run.await.unwrap_err();
+    };
+    let gauge = "redlock_job_last_success_timestamp_seconds";
+    fail().await;
+    let never = format!("{gauge}{{lock=\"report\"}} 0\n");
+    assert!(page.render().contains(&never), "{}", page.render());
+
+    let tick = cluster.now() + Duration::from_secs(1);
+    let run = job.run_once(tick, async |_, _| anyhow::Ok(()));
+    run.await.unwrap();
+    let succeeded = cluster.now().duration_since(UNIX_EPOCH).unwrap();
+    fail().await;
+    let exported = value(&page, &format!("{gauge}, lock=report"));
+    assert!((exported - succeeded.as_secs_f64()).abs() < 0.01);
 }

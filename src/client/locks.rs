@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Redlock, TokenLock};
 use crate::error::SettingsError;
-use crate::lock::{Election, Guard, Lock, Multi, Mutex, RwLock, Semaphore};
+use crate::lock::{Election, Guard, Lock, Multi, Mutex, PeriodicJob, RwLock, Semaphore};
 
 /// # Acquiring a lock
 impl Redlock {
@@ -179,6 +179,17 @@ impl Redlock {
     /// [`SettingsError::OutOfRange`] when fencing is [off](crate::Fencing::Off).
     pub fn election(&self, name: impl AsRef<str>) -> Result<Election, SettingsError> {
         Election::new(Arc::clone(&self.coordinator), name.as_ref())
+    }
+
+    /// Creates a [`PeriodicJob`] with this name. The name follows the rules of
+    /// [`mutex`](Redlock::mutex), but has at most 498 bytes, because each tick is appended to it. A
+    /// run holds the same lock as the mutex with this name.
+    ///
+    /// # Errors
+    ///
+    /// [`SettingsError::Resource`] when the name breaks these rules.
+    pub fn periodic_job(&self, name: impl AsRef<str>) -> Result<PeriodicJob, SettingsError> {
+        PeriodicJob::new(Arc::clone(&self.coordinator), name.as_ref())
     }
 
     /// Creates a [`TokenLock`] with this name. The name follows the rules of

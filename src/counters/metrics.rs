@@ -1,7 +1,8 @@
 //! Metrics on the `metrics` facade. Without the `metrics` feature, all functions do nothing.
 //!
 //! No label contains the name of an ordinary lock: there may be millions of names, and each would
-//! create its own time series. Background campaigns are few, so their gauge names the election.
+//! create its own time series. Background campaigns and periodic jobs are few, so their gauges
+//! name them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 /// Every metric with its kind and description. Tests compare `docs/monitoring.md` and the dashboard
 /// with this table.
 #[cfg(any(feature = "metrics", test))]
-pub(super) const METRICS: [(&str, MetricKind, &str); 15] = [
+pub(super) const METRICS: [(&str, MetricKind, &str); 16] = [
     (
         "redlock_attempts_total",
         MetricKind::Counter,
@@ -44,6 +45,11 @@ pub(super) const METRICS: [(&str, MetricKind, &str); 15] = [
         "redlock_leader",
         MetricKind::Gauge,
         "For each election, the background campaigns of this process that are currently the leader",
+    ),
+    (
+        "redlock_job_last_success_timestamp_seconds",
+        MetricKind::Gauge,
+        "When a periodic job last succeeded in this process, in seconds since 1970",
     ),
     (
         "redlock_losses_total",
@@ -114,6 +120,8 @@ pub(super) enum MetricUpdate {
     Counter(usize),
     /// Adds a positive or negative amount to a gauge.
     Gauge(f64),
+    /// Sets a gauge to a value.
+    SetGauge(f64),
     /// Records a duration in a histogram.
     Histogram(Duration),
 }
@@ -131,7 +139,8 @@ pub(super) fn update_metric(
     update_named_metric(name, node.map(|node| ("node", node)), labels, change);
 }
 
-/// Updates a metric. `subject` is the label that names a node or an election, and its value.
+/// Updates a metric. `subject` is the label that names a node, an election or a job, and its
+/// value.
 ///
 /// The metric is looked up on each update, because a recorder may drop an idle metric, and a cached
 /// handle would not notice. Gauges are updated by increments, so a recorder must not drop them:
@@ -157,6 +166,7 @@ pub(super) fn update_named_metric(
             match change {
                 MetricUpdate::Counter(by) => $facade::counter!(name, labels).increment(by as u64),
                 MetricUpdate::Gauge(by) => $facade::gauge!(name, labels).increment(by),
+                MetricUpdate::SetGauge(to) => $facade::gauge!(name, labels).set(to),
                 MetricUpdate::Histogram(time) => $facade::histogram!(name, labels).record(time),
             }
         })+};

@@ -237,6 +237,16 @@ impl Counters {
         );
     }
 
+    /// Creates the gauge of a periodic job, so that an alert also sees a job that never succeeds.
+    pub(crate) fn register_job(&self, job: &str) {
+        update_job_gauge(job, MetricUpdate::Gauge(0.0));
+    }
+
+    pub(crate) fn record_job_success(&self, job: &str) {
+        let now = Duration::from_micros(self.env.wall_micros());
+        update_job_gauge(job, MetricUpdate::SetGauge(now.as_secs_f64()));
+    }
+
     /// Counts the end of a lease: as lost if `loss` is given, otherwise as released.
     pub(crate) fn record_lease_end(&self, loss: Option<&Loss>, held: Duration) {
         let totals = &self.totals;
@@ -319,6 +329,13 @@ impl Drop for OutcomeTimer<'_> {
             self.began.until(self.counters.env.now()),
         );
     }
+}
+
+fn update_job_gauge(job: &str, change: MetricUpdate) {
+    // The label is not called `job`, which Prometheus uses for the scrape target.
+    let label = ("lock", &job.into());
+    let name = "redlock_job_last_success_timestamp_seconds";
+    update_named_metric(name, Some(label), &[], change);
 }
 
 fn increment_counter(counter: &AtomicU64, count: usize) {

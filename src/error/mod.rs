@@ -7,6 +7,7 @@ mod ready;
 mod released_texts_tests;
 mod run;
 mod settings;
+mod tick;
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -20,6 +21,7 @@ pub use node::{NodeFailure, TlsCause};
 pub use ready::ReadyError;
 pub use run::RunError;
 pub use settings::{SettingOrigin, SettingsError};
+pub use tick::TickError;
 
 /// The suggested retry delay after contention. Most locks are held for a shorter time.
 const RETRY_AFTER_CONTENTION: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use crate::types::{FencingToken, Resource};
 /// The maximum time for which [`Guard::leave`] keeps a lock taken after its guard is gone. A year
 /// covers any periodic job. The cap limits the harm of a mistaken duration, because no holder
 /// remains to release the lock.
-const LEAVE_DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+pub(super) const LEAVE_DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// The guard of a held lock. The lock is exclusive until the guard's [`deadline`](Guard::deadline).
 ///
@@ -226,7 +226,8 @@ impl Guard {
     ///
     /// Intended for work that should run at most once per period: clients that come later in the
     /// period find the lock taken, however short the work was. Call this even if the work has
-    /// failed, because dropping the guard lets the next client begin immediately.
+    /// failed, because dropping the guard lets the next client begin immediately. For work on a
+    /// schedule, use a [`PeriodicJob`](crate::PeriodicJob), which is built on this method.
     ///
     /// The nodes' clocks measure the time, so it may be off by a few seconds per day. If you call
     /// this on a read lock, it blocks writers, but not other readers. A leader that calls this

@@ -5,7 +5,6 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod cancellation;
-mod periodic_job;
 mod shutdown;
 
 #[allow(unreachable_pub, reason = "the recipes are the text of the manual")]
@@ -15,7 +14,6 @@ mod recipes {
     pub mod cancel_on_loss;
     pub mod detached_work;
     pub mod leader_loop;
-    pub mod periodic_job;
     pub mod server_shutdown;
     pub mod worker_shutdown;
 }

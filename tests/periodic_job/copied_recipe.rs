@@ -1,3 +1,5 @@
+//! The recipe in the guide of version 0.1.6. Users have copied it, so never change it.
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};

@@ -1,0 +1,386 @@
+//! The periodic job: work that all replicas schedule, and that one of them runs at each tick.
+//! `ScheduleState` and `TickTerms` make the decisions.
+
+use std::any::Any;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::FutureExt as _;
+use tokio::time::sleep;
+
+use super::guard::{Guard, LEAVE_DURATION_MAX};
+use super::options::{LockOptions, setters};
+use super::run::run_and_release;
+use crate::config::ensure_in_range;
+use crate::error::{LockError, RunError, SettingsError, TickError};
+use crate::lease::Coordinator;
+use crate::protocol::{ScheduleState, ScheduleStep, SkippedTicks, TickTerms};
+
+/// The lateness covers a restart of the service and a quarantine of the nodes. The skew is far more
+/// than clocks with NTP have, and costs only a key that lives longer.
+const DEFAULT_TERMS: TickTerms = TickTerms {
+    max_lateness: Duration::from_secs(30),
+    tolerated_skew: Duration::from_secs(150),
+};
+/// The resolution of ticks: the name of a claim has the tick in milliseconds.
+const TICK_RESOLUTION: Duration = Duration::from_millis(1);
+
+/// A job that every replica of a service schedules, and that runs **at most once per tick**. A
+/// *tick* is one scheduled time. Created by
+/// [`Redlock::periodic_job`](crate::Redlock::periodic_job); cheap to create and to clone.
+///
+/// The first replica to reach a tick *claims* it: it acquires the lock `NAME:TICK`, with the tick
+/// in milliseconds since 1970, and [leaves](Guard::leave) that lock taken. It then runs the job
+/// under the lock `NAME`, so that the runs of different ticks do not overlap.
+///
+/// No replica repeats a run that has failed or was interrupted, so let each run process everything
+/// that is still due. [The guide](crate::manual::guide#periodic-jobs) lists what happens in each
+/// kind of failure.
+///
+/// # Defaults
+///
+/// - [`max_lateness`](Self::max_lateness): 30 s
+/// - [`tolerated_skew`](Self::tolerated_skew): 150 s
+/// - The other options are those of the lock `NAME`, and have the client's defaults.
+///   [`max_wait`](Self::max_wait) limits the wait for an earlier run, and
+///   [`max_hold`](Self::max_hold) limits a run. **Set `max_hold`**: without it, one run that hangs
+///   stops the job on all replicas.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn make_report(_: std::time::SystemTime, fence: i64) -> std::io::Result<()> { Ok(()) }
+/// # async fn example(redlock: redlock_quorum::Redlock) -> Result<(), redlock_quorum::Error> {
+/// use std::time::Duration;
+///
+/// let hourly = redlock
+///     .periodic_job("lock:report")?
+///     .max_hold(Duration::from_secs(600))
+///     .run_every(Duration::from_secs(3600), async |tick, guard| {
+///         make_report(tick, guard.fence()).await
+///     })?;
+/// tokio::spawn(hourly);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+#[must_use = "a periodic job does nothing until it is run"]
+#[doc(alias = "cron", alias = "schedule")]
+pub struct PeriodicJob {
+    locking: LockOptions,
+    terms: TickTerms,
+}
+
+/// The outcome of [`PeriodicJob::run_once`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TickOutcome<T> {
+    /// The job has run to its end on this replica, and has returned this value.
+    Ran(T),
+    /// Another replica, or an earlier call, has claimed the tick. The job was not called. The other
+    /// run may still be in progress, or may have failed.
+    AlreadyClaimed,
+}
+
+impl PeriodicJob {
+    pub(crate) fn new(coordinator: Arc<Coordinator>, name: &str) -> Result<Self, SettingsError> {
+        let claim = coordinator.settings().exclusive_claim(name)?;
+        let job = Self {
+            locking: LockOptions::new(coordinator, claim),
+            terms: DEFAULT_TERMS,
+        };
+        // The name must leave room for a tick.
+        job.claim_options(job.now())?;
+        Ok(job)
+    }
+
+    /// Sets how long after its time a tick may still be claimed, for example by a replica that has
+    /// just restarted, or that has had no quorum. Must be at least 1 ms.
+    ///
+    /// A claim lasts for this time plus [`tolerated_skew`](Self::tolerated_skew), and must outlast
+    /// the lateness of every other replica. So **raise the lateness in two deploys**: first raise
+    /// `tolerated_skew` by the same amount, and once all replicas have it, raise the lateness and
+    /// restore the skew. To lower the lateness, take the same steps backwards.
+    pub fn max_lateness(mut self, max_lateness: Duration) -> Self {
+        self.terms.max_lateness = max_lateness;
+        self
+    }
+
+    /// Sets how far the clocks of the replicas may differ. A replica that is further behind can
+    /// repeat a tick. The sum with [`max_lateness`](Self::max_lateness) must be at most 366 days.
+    pub fn tolerated_skew(mut self, tolerated_skew: Duration) -> Self {
+        self.terms.tolerated_skew = tolerated_skew;
+        self
+    }
+
+    fn set(mut self, set: impl FnOnce(&mut LockOptions)) -> Self {
+        set(&mut self.locking);
+        self
+    }
+
+    setters!();
+
+    /// Returns a future that does what [`run_once`](Self::run_once) does at each multiple of
+    /// `interval` since 1970 (UTC), until the client [drains](crate::Redlock::drain). Spawn or
+    /// await it on every replica, with the same interval.
+    ///
+    /// The first tick is the latest one, if that is within [`max_lateness`](Self::max_lateness), so
+    /// that a restart does not lose it. A replica that falls behind tries its ticks in order. If it
+    /// is behind by `max_lateness` or more, as after a suspend, it continues as if it had just
+    /// started.
+    ///
+    /// Neither an error nor a panic of the job ends the schedule. Each tick that fails or is skipped
+    /// is logged through `tracing`. With the feature `metrics`, the gauge
+    /// `redlock_job_last_success_timestamp_seconds` has the time of the last successful run.
+    ///
+    /// Write the job as `async |tick, guard| { … }` or `async move |tick, guard| { … }`, or pass an
+    /// `async fn`.
+    ///
+    /// # Errors
+    ///
+    /// The options are checked before the future is returned, so that a spawned task cannot hide a
+    /// mistake.
+    ///
+    /// - [`LockError::Invalid`]: `interval` is below 1 ms, or an option is out of range.
+    /// - [`LockError::OnlyLooks`]: the client is read-only.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as for [`run_once`](Self::run_once). To let a run finish, drain the client instead
+    /// of dropping the future.
+    pub fn run_every<E, F>(
+        self,
+        interval: Duration,
+        job: F,
+    ) -> Result<impl Future<Output = ()> + use<E, F>, LockError>
+    where
+        F: AsyncFnMut(SystemTime, &Guard) -> Result<(), E>,
+        E: fmt::Display,
+    {
+        ensure_resolvable("interval", interval)?;
+        self.check_options()?;
+        Ok(self.run_schedule(interval, job))
+    }
+
+    /// Runs `job` for the scheduled time `tick`, unless another replica has claimed that tick. Use
+    /// this if you have a scheduler. All replicas must pass the same time, to the millisecond: pass
+    /// the scheduled time, never the current time. The call does not wait for that time.
+    ///
+    /// The job gets the tick, and the guard of the lock with the job's name, which has the fencing
+    /// token. If that lock is lost, the job is dropped at its current await point, as in
+    /// [`Mutex::run`](crate::Mutex::run). While there is no quorum, the call retries until the tick
+    /// is too late.
+    ///
+    /// # Errors
+    ///
+    /// A [`TickError`] if the job was not called or has not succeeded. A panic of the job is caught,
+    /// and is returned too. The call does not log these errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, the job is dropped, and its lock is released in the background.
+    /// A tick that was claimed stays claimed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn send_invoices(fence: i64) -> std::io::Result<usize> { Ok(0) }
+    /// # async fn example(redlock: redlock_quorum::Redlock, scheduled: std::time::SystemTime) -> anyhow::Result<()> {
+    /// use redlock_quorum::TickOutcome;
+    ///
+    /// let invoices = redlock.periodic_job("lock:invoices")?;
+    /// let run = invoices.run_once(scheduled, async |_, guard| send_invoices(guard.fence()).await);
+    /// if let TickOutcome::Ran(count) = run.await? {
+    ///     println!("sent {count} invoices");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn run_once<T, E, F>(
+        &self,
+        tick: SystemTime,
+        job: F,
+    ) -> Result<TickOutcome<T>, TickError<E>>
+    where
+        F: AsyncFnOnce(SystemTime, &Guard) -> Result<T, E>,
+    {
+        self.check_options().map_err(TickError::NotClaimed)?;
+        let counters = &self.locking.coordinator.nodes.counters;
+        counters.register_job(self.name());
+        // A time before 1970 is too late in any case.
+        let since_1970 = tick.duration_since(UNIX_EPOCH).unwrap_or_default();
+        // Counted before the attempt, because `leave` counts from the acquisition.
+        let claim_time = self.terms.claim_time(since_1970, self.now());
+        let Some(claim) = self.acquire_claim(since_1970).await? else {
+            return Ok(TickOutcome::AlreadyClaimed);
+        };
+        // This process may have been paused until another replica's claim had expired.
+        self.ensure_in_time(since_1970)?;
+        // A draining client cannot start the run, so let another replica have the tick.
+        if claim.is_draining() {
+            return Err(TickError::NotClaimed(LockError::ShutDown));
+        }
+        let left = claim.leave(claim_time).await;
+        left.map_err(|error| TickError::NotClaimed(error.into()))?;
+        let value = self.run_job(tick, job).await?;
+        counters.record_job_success(self.name());
+        Ok(TickOutcome::Ran(value))
+    }
+
+    async fn run_schedule<E, F>(self, interval: Duration, mut job: F)
+    where
+        F: AsyncFnMut(SystemTime, &Guard) -> Result<(), E>,
+        E: fmt::Display,
+    {
+        let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
+        nodes.counters.register_job(self.name());
+        let mut schedule = ScheduleState::new(interval, self.terms, self.now());
+        while !drain.has_begun() {
+            match schedule.next_step(self.now()) {
+                ScheduleStep::Sleep(time) => drop(drain.interrupt(sleep(time)).await),
+                ScheduleStep::Try(tick) => {
+                    let result = self.run_once(UNIX_EPOCH + tick, &mut job).await;
+                    if !matches!(
+                        result,
+                        Err(TickError::TooLate { .. } | TickError::NotClaimed(_))
+                    ) {
+                        schedule.handle_claimed(tick);
+                    }
+                    if let Err(error) = result {
+                        let tick = tick.as_millis();
+                        tracing::error!(resource = self.name(), tick, %error, "tick failed");
+                    }
+                }
+                ScheduleStep::Skip(ticks) => self.log_skipped(ticks),
+                ScheduleStep::ClockWentBack(next) => tracing::warn!(
+                    resource = self.name(),
+                    next = next.as_millis(),
+                    "the clock went back; the job continues with the next tick that has not run"
+                ),
+            }
+        }
+        if let Some(ticks) = schedule.end(self.now()) {
+            self.log_skipped(ticks);
+        }
+    }
+
+    /// Acquires the lock that is named after `tick`. Returns `None` only if the nodes have confirmed
+    /// that it has a holder.
+    async fn acquire_claim<E>(&self, tick: Duration) -> Result<Option<Guard>, TickError<E>> {
+        self.ensure_in_time(tick)?;
+        let acquired = async {
+            let options = self.claim_options(tick)?;
+            let drain = &self.locking.coordinator.drain;
+            let mut pause = Duration::ZERO;
+            loop {
+                let error = match options.lock_if_free().await {
+                    Err(error) if error.is_retryable() && !drain.has_begun() => error,
+                    result => return result,
+                };
+                let next = self.terms.retry_pause(tick, pause, self.now());
+                pause = next.ok_or(error)?;
+                drain.interrupt(sleep(pause)).await?;
+            }
+        };
+        acquired.await.map_err(TickError::NotClaimed)
+    }
+
+    async fn run_job<T, E, F>(&self, tick: SystemTime, job: F) -> Result<T, TickError<E>>
+    where
+        F: AsyncFnOnce(SystemTime, &Guard) -> Result<T, E>,
+    {
+        let guard = self.locking.lock().await.map_err(TickError::NotStarted)?;
+        let run = run_and_release(guard, async |guard| job(tick, guard).await);
+        // The state that a panic can leave inconsistent is the job's own, as in a spawned task.
+        match AssertUnwindSafe(run).catch_unwind().await {
+            Ok(Ok(value)) => Ok(value),
+            Ok(Err(RunError::NotAcquired(error))) => Err(TickError::NotStarted(error)),
+            Ok(Err(RunError::Lost(loss))) => Err(TickError::Lost(loss)),
+            Ok(Err(RunError::Body { error, .. })) => Err(TickError::Failed(error)),
+            Err(panic) => Err(TickError::Panicked(panic_message(&*panic))),
+        }
+    }
+
+    fn check_options(&self) -> Result<(), LockError> {
+        let TickTerms {
+            max_lateness,
+            tolerated_skew,
+        } = self.terms;
+        ensure_resolvable("max_lateness", max_lateness)?;
+        let sum = max_lateness.saturating_add(tolerated_skew);
+        ensure_in_range(
+            "max_lateness + tolerated_skew",
+            sum,
+            sum <= LEAVE_DURATION_MAX,
+            format_args!("at most {LEAVE_DURATION_MAX:?}"),
+        )?;
+        self.locking.build_request().map(drop)
+    }
+
+    /// Returns the options of the lock that claims `tick`.
+    fn claim_options(&self, tick: Duration) -> Result<LockOptions, SettingsError> {
+        let name = format!("{}:{}", self.name(), tick.as_millis());
+        let mut options = self.locking.clone();
+        options.claim = options.coordinator.settings().exclusive_claim(&name)?;
+        options.max_wait = Duration::ZERO;
+        options.keep.max_hold = None;
+        Ok(options)
+    }
+
+    fn ensure_in_time<E>(&self, tick: Duration) -> Result<(), TickError<E>> {
+        let now = self.now();
+        if self.terms.is_too_late(tick, now) {
+            return Err(TickError::TooLate {
+                lateness: now - tick,
+                max_lateness: self.terms.max_lateness,
+            });
+        }
+        Ok(())
+    }
+
+    fn log_skipped(&self, ticks: SkippedTicks) {
+        tracing::warn!(
+            resource = self.name(),
+            first = ticks.first.as_millis(),
+            last = ticks.last.as_millis(),
+            "ticks skipped, because this replica is late or draining; another may have run them"
+        );
+    }
+
+    fn name(&self) -> &str {
+        self.locking.claim.name()
+    }
+
+    /// The client's wall clock, as the time since 1970.
+    fn now(&self) -> Duration {
+        Duration::from_micros(self.locking.coordinator.nodes.env.wall_micros())
+    }
+}
+
+impl fmt::Debug for PeriodicJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PeriodicJob")
+            .field("resource", &self.name())
+            .field("max_lateness", &self.terms.max_lateness)
+            .field("tolerated_skew", &self.terms.tolerated_skew)
+            .field("max_hold", &self.locking.keep.max_hold)
+            .finish_non_exhaustive()
+    }
+}
+
+fn ensure_resolvable(setting: &'static str, time: Duration) -> Result<(), SettingsError> {
+    ensure_in_range(
+        setting,
+        time,
+        time >= TICK_RESOLUTION,
+        format_args!("at least {TICK_RESOLUTION:?}"),
+    )
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+    message.unwrap_or("no message").to_owned()
+}

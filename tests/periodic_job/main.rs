@@ -1,0 +1,22 @@
+//! The periodic job. Most tests use in-process nodes and paused time.
+
+#![cfg(feature = "testing")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
+
+#[cfg(unix)]
+#[allow(unreachable_pub, reason = "users have copied this text")]
+mod copied_recipe;
+#[cfg(unix)]
+mod real_servers;
+mod run_every;
+mod run_once;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+const JOB: &str = "lock:report";
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A tick as it appears in keys and logs.
+fn millis(tick: SystemTime) -> u128 {
+    tick.duration_since(UNIX_EPOCH).unwrap().as_millis()
+}
