@@ -18,6 +18,7 @@
 //! to comma-separated URLs, it serves on port 8080 until Ctrl-C or SIGTERM.
 
 #[allow(unreachable_pub, reason = "the recipe is the text of the guide")]
+#[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
 #[path = "recipes/server_shutdown.rs"]
 mod server_shutdown;
 

@@ -1,9 +1,10 @@
 use std::time::Duration;
 
-use anyhow::Context as _;
-use redlock_quorum::Redlock;
+use anyhow::{Context as _, ensure};
+use redlock_quorum::{Drained, Redlock};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, timeout_at};
 
 pub async fn serve(redlock: Redlock, socket: TcpListener, app: axum::Router) -> anyhow::Result<()> {
     let mut sigterm = signal(SignalKind::terminate())?;
@@ -18,8 +19,10 @@ pub async fn serve(redlock: Redlock, socket: TcpListener, app: axum::Router) -> 
     }
 
     drop(stop); // closes the listener
-    let requests = tokio::time::timeout(Duration::from_secs(20), server).await;
-    redlock.drain(Duration::from_secs(5)).await;
-    let served = requests.context("requests were still running")?;
-    Ok(served??)
+    let deadline = Instant::now() + Duration::from_secs(25);
+    let requests = timeout_at(deadline, server).await;
+    let drained = redlock.drain(deadline - Instant::now()).await;
+    requests.context("requests were still running")???;
+    ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
+    Ok(())
 }

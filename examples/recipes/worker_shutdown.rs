@@ -1,10 +1,12 @@
 use std::time::Duration;
 
-use redlock_quorum::Redlock;
+use anyhow::ensure;
+use redlock_quorum::{Drained, Redlock};
 use tokio::signal::unix::{SignalKind, signal};
 
 pub async fn drain_on_sigterm(redlock: Redlock) -> anyhow::Result<()> {
     signal(SignalKind::terminate())?.recv().await;
-    redlock.drain(Duration::from_secs(20)).await;
+    let drained = redlock.drain(Duration::from_secs(25)).await;
+    ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
     Ok(())
 }

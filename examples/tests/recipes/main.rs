@@ -14,6 +14,7 @@ mod recipes {
     pub mod cancel_on_loss;
     pub mod detached_work;
     pub mod leader_loop;
+    #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod server_shutdown;
     pub mod worker_shutdown;
 }

@@ -14,6 +14,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::recipes::detached_work::update_order;
 use crate::recipes::leader_loop::relay_outbox;
 use crate::recipes::server_shutdown::serve;
 use crate::recipes::worker_shutdown::drain_on_sigterm;
@@ -110,6 +111,61 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
     assert!(result.is_err());
     let other = cluster.connect().await;
     assert!(other.try_lock("lock:order").await.unwrap().is_none());
+}
+
+/// Sends SIGTERM to a server whose periodic job, and the task of a caller that has hung up, need
+/// `work` to finish. Returns the server's result, and how many of the two have finished.
+async fn shut_down_during(work: Duration) -> (anyhow::Result<()>, usize) {
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let (report, mut events) = mpsc::unbounded_channel();
+    let (proceed, may_proceed) = watch::channel(false);
+    let work = async move || {
+        report.send("begin")?;
+        may_proceed.clone().wait_for(|may| *may).await?;
+        sleep(work).await;
+        Ok(report.send("end")?)
+    };
+    let order = work.clone();
+    let order = update_order(&redlock, async move { order().await });
+    tokio::select! {
+        result = order => panic!("{result:?}"),
+        _ = events.recv() => {}
+    }
+    let job = redlock.periodic_job("lock:report").unwrap();
+    let schedule = job.run_every(Duration::from_secs(1), async move |_, _| work().await);
+    tokio::spawn(schedule.unwrap());
+    events.recv().await.unwrap();
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    let server = tokio::spawn(serve(redlock, socket, Router::new()));
+    request(address, 0).await;
+
+    terminate(address).await;
+    tokio::time::pause();
+    proceed.send(true).unwrap();
+    let grace_period = Duration::from_secs(30);
+    let result = timeout(grace_period, server).await.unwrap().unwrap();
+    (result, events.len())
+}
+
+/// The bug: work outside of a request had only 5 s.
+#[tokio::test]
+async fn periodic_and_detached_work_gets_the_time_that_the_requests_leave() {
+    let _turn = SIGNALS.lock().await;
+    let (result, finished) = shut_down_during(Duration::from_secs(15)).await;
+    result.unwrap();
+    assert_eq!(finished, 2);
+}
+
+/// The bug: the server exited with 0.
+#[tokio::test]
+async fn a_server_that_cuts_work_off_fails_and_names_the_locks() {
+    let _turn = SIGNALS.lock().await;
+    let (result, finished) = shut_down_during(Duration::from_secs(60)).await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("lock:report") && error.contains("lock:order:7"));
+    assert_eq!(finished, 0);
 }
 
 #[tokio::test]
