@@ -57,6 +57,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The job {{ $labels.lock }} has been running for {{ $value | humanizeDuration }}, and blocks further runs
+      # A run that loses its lock, reaches max_hold or cannot start leaves no exit code.
+      - alert: RedlockJobOverdue
+        expr: >-
+          last_over_time(redlock_lock_exit_code[7d])
+          unless on (lock) last_over_time(redlock_lock_exit_code[26h])
+        labels: { severity: warning }
+        annotations:
+          summary: The job {{ $labels.lock }} has stopped finishing its runs
   - name: redlock-clients # from the feature `metrics`
     rules:
       - alert: RedlockLeasesLost
@@ -65,8 +73,18 @@ groups:
         annotations:
           summary: Clients on {{ $labels.instance }} lost locks that they were holding
       - alert: RedlockClientsWithoutQuorum
-        expr: rate(redlock_attempts_total{outcome="no quorum"}[2m]) > 0
+        expr: >-
+          rate(redlock_attempts_total{outcome="no quorum"}[2m]) > 0
+          unless ignoring (outcome) rate(redlock_attempts_total{outcome=~"won|contended"}[2m]) > 0
         for: 3m
         labels: { severity: critical }
         annotations:
           summary: Clients on {{ $labels.instance }} cannot acquire locks, because they have no quorum
+      # 26 hours suit a daily job. The range covers replicas that have restarted, and the last line spares a new job.
+      - alert: RedlockPeriodicJobOverdue
+        expr: >-
+          time() - max by (lock) (max_over_time(redlock_job_last_success_timestamp_seconds[26h])) > 26 * 3600
+          and on (lock) last_over_time(redlock_job_last_success_timestamp_seconds[1d] offset 26h)
+        labels: { severity: warning }
+        annotations:
+          summary: The periodic job {{ $labels.lock }} has not succeeded on any replica for 26 hours

@@ -37,6 +37,28 @@ tests:
       - { alertname: RedlockClientsWithoutQuorum, eval_time: 3m, exp_alerts: [] }
       - { alertname: RedlockClientsWithoutQuorum, eval_time: 5m, exp_alerts: [] }
 
+  - name: two short stalls among attempts that get a quorum, and a client whose attempts all begin to fail
+    interval: 15s
+    input_series:
+      - series: redlock_attempts_total{outcome="no quorum", instance="wins"}
+        values: 0x10 1x5 2x30
+      - series: redlock_attempts_total{outcome="won", instance="wins"}
+        values: 0+100x47
+      - series: redlock_attempts_total{outcome="no quorum", instance="waits"}
+        values: 0x10 1x5 2x30
+      - series: redlock_attempts_total{outcome="contended", instance="waits"}
+        values: 0+100x47
+      - series: redlock_attempts_total{outcome="no quorum", instance="cut off"}
+        values: 0x3 0+100x43
+      - series: redlock_attempts_total{outcome="won", instance="cut off"}
+        values: 0+100x3 400x43
+    alert_rule_test:
+      - alertname: RedlockClientsWithoutQuorum
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, outcome: no quorum, instance: cut off }
+            exp_annotations: { summary: "Clients on cut off cannot acquire locks, because they have no quorum" }
+
   - name: one node is lost, and then another one
     interval: 1m
     input_series:
@@ -79,3 +101,41 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, lock: nightly, instance: web-1 }
             exp_annotations: { summary: The last run of nightly failed with exit code 4 }
+
+  - name: a nightly job that max_hold ends or whose program is missing, beside one that finishes
+    interval: 1h
+    input_series:
+      - series: redlock_lock_exit_code{lock="hangs", instance="web-1"}
+        values: 0x21
+      - series: redlock_lock_exit_code{lock="finishes", instance="web-1"}
+        values: 0x21 _x2 0x21 _x2 0x21
+    alert_rule_test:
+      - { alertname: RedlockJobOverdue, eval_time: 46h, exp_alerts: [] }
+      - alertname: RedlockJobOverdue
+        eval_time: 48h
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: hangs, instance: web-1 }
+            exp_annotations: { summary: The job hangs has stopped finishing its runs }
+
+  - name: periodic jobs that stop, that never succeed, that are new, and whose last success was on a replica that is gone
+    interval: 1h
+    input_series:
+      - series: redlock_job_last_success_timestamp_seconds{lock="stops", instance="web-1"}
+        values: 0 3600x29
+      - series: redlock_job_last_success_timestamp_seconds{lock="never", instance="web-1"}
+        values: 0x30
+      - series: redlock_job_last_success_timestamp_seconds{lock="new", instance="web-1"}
+        values: _x10 0x20
+      - series: redlock_job_last_success_timestamp_seconds{lock="moved", instance="web-1"}
+        values: 0x9 36000
+      - series: redlock_job_last_success_timestamp_seconds{lock="moved", instance="web-2"}
+        values: 0x30
+    alert_rule_test:
+      - { alertname: RedlockPeriodicJobOverdue, eval_time: 25h, exp_alerts: [] }
+      - alertname: RedlockPeriodicJobOverdue
+        eval_time: 28h
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: stops }
+            exp_annotations: { summary: The periodic job stops has not succeeded on any replica for 26 hours }
+          - exp_labels: { severity: warning, lock: never }
+            exp_annotations: { summary: The periodic job never has not succeeded on any replica for 26 hours }
