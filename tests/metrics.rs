@@ -37,6 +37,13 @@ fn value(page: &PrometheusHandle, series: &str) -> f64 {
     })
 }
 
+/// The lines of a page without their values.
+fn series(page: &str) -> BTreeSet<String> {
+    page.lines()
+        .filter_map(|line| Some(line.rsplit_once(' ')?.0.to_owned()))
+        .collect()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recorded_metrics_match_stats() {
     let page = PrometheusBuilder::new().install_recorder().unwrap();
@@ -68,6 +75,7 @@ async fn recorded_metrics_match_stats() {
         let series = format!("redlock_losses_total{{reason=\"{reason}\"}} 0");
         assert!(page.render().contains(&series), "{series}");
     }
+    let series_at_start = series(&page.render());
     let mutex = redlock.mutex("job").unwrap();
     let guard = mutex.lock().await.unwrap();
     assert_eq!(read("redlock_leases_held"), 1.0);
@@ -152,8 +160,17 @@ async fn recorded_metrics_match_stats() {
     let gone = || of_node(2, "redlock_node_connected") == 0.0;
     eventually(LIMIT, "the connection is closed", gone).await;
     let page = page.render();
+    // The bug: the dashboard missed a node's first disconnect, for the same reason.
+    let rare = [
+        "redlock_disconnects",
+        "redlock_restored",
+        "redlock_renewals",
+    ];
+    for new in series(&page).difference(&series_at_start) {
+        assert!(!rare.iter().any(|name| new.starts_with(name)), "{new}");
+    }
     assert!(
-        !page.contains("job"),
+        !page.contains("\"job\""),
         "no label is the name of a lock: {page}"
     );
     assert!(
@@ -181,11 +198,6 @@ async fn both_versions_of_the_metrics_crate_export_the_same_series() {
     let newer = newer_page.render();
     let older = older_page.render();
     // Without the values, because the exporters add up seconds in different orders.
-    let series = |page: &str| -> BTreeSet<String> {
-        page.lines()
-            .filter_map(|line| Some(line.rsplit_once(' ')?.0.to_owned()))
-            .collect()
-    };
     assert_eq!(series(&newer), series(&older));
     for page in [newer, older] {
         assert!(

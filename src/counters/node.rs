@@ -12,6 +12,18 @@ use crate::protocol::Vote;
 /// The labels of votes, in the order of [`Vote`].
 const VOTE_LABELS: [&str; 3] = ["granted", "denied", "unknown"];
 
+/// The values of [`NodeFailure::kind`] with which a connection ends when its node crashes, hangs or
+/// fails over. Their counters exist from the start. Most other kinds are mistakes in the setup that
+/// keep a node disconnected, which `redlock_node_connected` shows.
+const DISCONNECT_REASONS: [&str; 6] = [
+    "connection lost",
+    "no answer",
+    "not a master",
+    "read-only",
+    "no master by its sentinels",
+    "no master by its cluster",
+];
+
 /// The current values that the statistics report for a node. The node owns them, because they also
 /// steer the client.
 pub(crate) struct NodeGauges {
@@ -42,6 +54,15 @@ impl NodeCounters {
         };
         // Initialize the gauge, so that a node that was never reached also has a time series.
         this.update_metric("redlock_node_connected", &[], MetricUpdate::Gauge(0.0));
+        // `increase` needs an earlier sample, and would otherwise miss the first of these events.
+        let zero = MetricUpdate::Counter(0);
+        for reason in DISCONNECT_REASONS {
+            this.update_metric("redlock_disconnects_total", &[("reason", reason)], zero);
+        }
+        for vote in VOTE_LABELS {
+            this.update_metric("redlock_renewals_total", &[("vote", vote)], zero);
+        }
+        this.update_metric("redlock_restored_total", &[], zero);
         this
     }
 
