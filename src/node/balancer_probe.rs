@@ -122,17 +122,21 @@ impl Dialer {
     /// `id`; `None` if the connection or the request fails.
     async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
         let dialed = self.dial(login).await.ok()?;
-        let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD_KEY));
-        let reply = dialed.connection.request(&ask.arg("id")).await;
-        let Ok(Value::Array(ids)) = reply else {
-            return None;
-        };
-        let is_another = !matches!(&ids[..], [Value::BulkString(other)] if other == id.as_bytes());
+        let is_another = !has_record_id(&dialed.connection, id).await?;
         if is_another && !self.config.is_read_only {
             store_probe_state(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         }
         Some(is_another)
     }
+}
+
+/// Whether the server's node record has the id `id`; `None` if the request fails.
+pub(super) async fn has_record_id(connection: &Multiplexer, id: &str) -> Option<bool> {
+    let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD_KEY));
+    let Ok(Value::Array(ids)) = connection.request(&ask.arg("id")).await else {
+        return None;
+    };
+    Some(matches!(&ids[..], [Value::BulkString(found)] if found == id.as_bytes()))
 }
 
 /// The key with the state of the probe of `address`. A server can have several addresses, and a

@@ -11,7 +11,9 @@ use super::lock_multiplexer::{LockBatching, Multiplexer};
 use super::provider_timeout::{ProviderTimeout, no_credentials_within};
 use super::reconnect::PeerResponse;
 use super::server_facts::not_standalone_failure;
-use super::transport::{Certificate, ClusterMemberAction, OpenedStream, TaggedStream, log_in};
+use super::transport::{
+    Certificate, ClusterMemberAction, Connector, NamedPeer, OpenedStream, TaggedStream, log_in,
+};
 use super::{NodeContext, classify_errors};
 use crate::error::{FailureCause, NodeFailure};
 use crate::types::sync::Mutex;
@@ -45,6 +47,7 @@ pub(super) struct LoggedInConnection {
     pub(super) connection: Multiplexer,
     pub(super) driver: AbortOnDropHandle<()>,
     pub(super) certificates: Vec<Certificate>,
+    pub(super) peer: Option<NamedPeer>,
     pub(super) protocol: ProtocolVersion,
     is_cluster_member: bool,
 }
@@ -121,7 +124,9 @@ impl Dialer {
     /// not serve our keys, connects to the member that does.
     pub(super) async fn dial(&self, login: &Login) -> Result<LoggedInConnection, NodeFailure> {
         loop {
-            let dialed = self.negotiate_protocol(login).await?;
+            let dialed = self
+                .negotiate_protocol(&*self.config.connector, login)
+                .await?;
             if !dialed.is_cluster_member {
                 return Ok(dialed);
             }
@@ -134,9 +139,16 @@ impl Dialer {
     }
 
     /// Connects with the configured protocol version, or else with the newest that the server has.
-    async fn negotiate_protocol(&self, login: &Login) -> Result<LoggedInConnection, NodeFailure> {
+    pub(super) async fn negotiate_protocol(
+        &self,
+        connector: &dyn Connector,
+        login: &Login,
+    ) -> Result<LoggedInConnection, NodeFailure> {
         if self.config.resp != Some(RespVersion::Resp2) {
-            match self.dial_with_protocol(ProtocolVersion::RESP3, login).await {
+            match self
+                .dial_with_protocol(connector, ProtocolVersion::RESP3, login)
+                .await
+            {
                 // Retry without `HELLO`, which the server may not know. That would not help with an
                 // unreachable server or a wrong password.
                 Err(
@@ -147,16 +159,18 @@ impl Dialer {
                 dialed => return dialed,
             }
         }
-        self.dial_with_protocol(ProtocolVersion::RESP2, login).await
+        self.dial_with_protocol(connector, ProtocolVersion::RESP2, login)
+            .await
     }
 
     async fn dial_with_protocol(
         &self,
+        connector: &dyn Connector,
         protocol: ProtocolVersion,
         login: &Login,
     ) -> Result<LoggedInConnection, NodeFailure> {
         self.set_step(ConnectStep::Connection);
-        let opened = self.config.connector.connect().await;
+        let opened = connector.connect().await;
         // A TLS failure also shows that a server has responded.
         if let Ok(_) | Err(NodeFailure::Tls { .. }) = opened {
             self.set_step(ConnectStep::Greeting);
@@ -164,6 +178,7 @@ impl Dialer {
         let OpenedStream {
             stream,
             certificates,
+            peer,
         } = opened?;
         let mut stream = MonitoredStream::new(stream);
         let greeting = log_in(&mut stream, protocol, login, self.config.db);
@@ -182,6 +197,7 @@ impl Dialer {
             connection,
             driver,
             certificates,
+            peer,
             protocol,
             is_cluster_member: is_member,
         })

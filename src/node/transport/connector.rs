@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use futures::future::{BoxFuture, FutureExt as _};
 
+use super::named_peer::NamedPeer;
 use crate::error::NodeFailure;
 use crate::node::connection::Stream;
 use crate::types::Login;
@@ -16,6 +17,8 @@ pub(crate) struct OpenedStream {
     pub(crate) stream: Box<dyn Stream>,
     /// The certificates on which the transport relies.
     pub(crate) certificates: Vec<Certificate>,
+    /// The server, if it was reached through a host name.
+    pub(crate) peer: Option<NamedPeer>,
 }
 
 impl<S: Stream + 'static> From<S> for OpenedStream {
@@ -23,6 +26,7 @@ impl<S: Stream + 'static> From<S> for OpenedStream {
         Self {
             stream: Box::new(stream),
             certificates: Vec::new(),
+            peer: None,
         }
     }
 }

@@ -122,7 +122,7 @@ pub(crate) struct VoterTally {
 /// A voter, and the connection to it if one is open.
 struct Voter {
     server: Server,
-    stream: tokio::sync::Mutex<Option<Box<dyn Stream>>>,
+    stream: tokio::sync::Mutex<Option<OpenedStream>>,
 }
 
 impl Voter {
@@ -229,22 +229,26 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
         let mut kept = voter.stream.lock().await;
         // Take the stream out during the request, so that it is not reused if the request is
         // cancelled midway.
-        if let Some(mut stream) = kept.take() {
-            let answer = self.voters.ask(&mut stream, &voter.server).await;
-            // A new connection also helps if the credentials of this one have expired.
-            let is_broken = matches!(
-                answer,
-                Err(NodeFailure::Unreachable { .. } | NodeFailure::Authentication { .. })
-            );
+        if let Some(mut opened) = kept.take() {
+            let answer = self.voters.ask(&mut opened.stream, &voter.server).await;
+            let is_broken = match (&answer, &opened.peer) {
+                // A new connection also helps if the credentials of this one have expired.
+                (Err(NodeFailure::Unreachable { .. } | NodeFailure::Authentication { .. }), _) => {
+                    true
+                }
+                // A stale DNS answer may have led to a server that is no voter.
+                (Err(_), Some(peer)) => peer.has_other_addresses().await,
+                (Err(_), None) | (Ok(_), _) => false,
+            };
             if !is_broken {
-                *kept = Some(stream);
+                *kept = Some(opened);
                 return answer;
             }
         }
-        let mut stream = self.tcp_connector(&voter.server).connect().await?.stream;
-        send_auth(&mut stream, &self.login.get()).await?;
-        let answer = self.voters.ask(&mut stream, &voter.server).await;
-        *kept = Some(stream);
+        let mut opened = self.tcp_connector(&voter.server).connect().await?;
+        send_auth(&mut opened.stream, &self.login.get()).await?;
+        let answer = self.voters.ask(&mut opened.stream, &voter.server).await;
+        *kept = Some(opened);
         // A provider may name another user by now.
         if let Err(NodeFailure::Permission { .. }) = answer {
             self.login.handle_refused();

@@ -10,6 +10,7 @@ mod dns;
 mod hash_tag;
 mod login;
 mod master_discovery;
+mod named_peer;
 mod sentinel;
 mod sentinel_roster;
 mod tcp;
@@ -26,6 +27,7 @@ pub(crate) use hash_tag::{TAG, TaggedStream};
 pub(crate) use login::AsyncSupplier;
 pub(super) use login::{CLIENT_NAME_PREFIX, log_in, login_failure};
 pub(crate) use master_discovery::{MasterDiscovery, Server};
+pub(crate) use named_peer::NamedPeer;
 pub(crate) use sentinel::Sentinels;
 pub(crate) use tcp::{Tcp, Transport};
 #[cfg(feature = "tls")]

@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 
 use super::connector::{Connector, OpenedStream};
 use super::dns;
+use super::named_peer::NamedPeer;
 use crate::error::NodeFailure;
 use crate::node::connection::{Stream, classify_errors};
 
@@ -58,11 +59,19 @@ impl Connector for Tcp {
     fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
         Box::pin(async {
             match &self.transport {
-                Transport::Plain => Ok(self.open().await?.into()),
+                Transport::Plain => {
+                    let (stream, peer) = self.open().await?;
+                    Ok(OpenedStream {
+                        peer,
+                        ..stream.into()
+                    })
+                }
                 #[cfg(feature = "tls")]
                 Transport::Tls(tls) => {
                     let config = (tls.config)().await?;
-                    tls.handshake(config, &self.host, self.open().await?).await
+                    let (stream, peer) = self.open().await?;
+                    let opened = tls.handshake(config, &self.host, stream).await?;
+                    Ok(OpenedStream { peer, ..opened })
                 }
             }
         })
@@ -78,7 +87,7 @@ impl Connector for Tcp {
 }
 
 impl Tcp {
-    async fn open(&self) -> Result<TcpStream, NodeFailure> {
+    async fn open(&self) -> Result<(TcpStream, Option<NamedPeer>), NodeFailure> {
         let opening = async {
             let stream = dns::connect(&self.host, self.port).await?;
             stream.set_nodelay(true)?;
@@ -90,7 +99,8 @@ impl Tcp {
             )?;
             #[cfg(target_os = "linux")]
             socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
-            Ok(stream)
+            let peer = NamedPeer::new(self, stream.peer_addr()?.ip());
+            Ok((stream, peer))
         };
         opening
             .await

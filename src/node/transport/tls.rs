@@ -67,6 +67,7 @@ impl TlsClient {
         Ok(OpenedStream {
             certificates: certificates.collect(),
             stream: Box::new(stream),
+            peer: None,
         })
     }
 }

@@ -25,6 +25,8 @@ mod doctor;
 mod elect;
 mod environment;
 mod hold_at_least;
+#[cfg(target_os = "linux")]
+mod host_names;
 mod incidents;
 #[cfg(target_os = "linux")]
 mod inheritance;

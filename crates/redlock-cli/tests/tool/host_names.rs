@@ -1,0 +1,95 @@
+//! Nodes behind host names whose addresses change. The tool runs in a mount namespace in which a
+//! file of the test takes the place of DNS.
+
+use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use crate::support::{Running, Scene, assert_like, eventually, report_skipped};
+
+const NAMESPACE: &str = "unshare --user --map-root-user --mount";
+
+/// Runs the tool with the file `hosts` as its only source of names.
+const WITH_HOSTS: &str = r#"echo 'hosts: files' >nsswitch.conf
+mount --bind nsswitch.conf /etc/nsswitch.conf
+mount --bind hosts /etc/hosts
+exec redlock "$@"
+"#;
+
+/// Creates a scene, or reports the calling test as skipped if this machine forbids namespaces.
+fn scene_with(servers: usize) -> Option<Scene> {
+    let scene = Scene::new(servers);
+    scene.write("with-hosts", WITH_HOSTS);
+    let probe = scene.shell(&format!("{NAMESPACE} true")).finish();
+    if probe.code != 0 {
+        report_skipped(&format!("no namespaces: {}", probe.stderr.trim()));
+    }
+    (probe.code == 0).then_some(scene)
+}
+
+fn start(scene: &Scene, arguments: &str) -> Running {
+    scene.shell(&format!("exec {NAMESPACE} sh -e with-hosts {arguments}"))
+}
+
+/// Makes the server at the local port `target` reachable at `host` and `port` as well. Returns the
+/// number of connections so far.
+fn forward(host: &str, port: u16, target: u16) -> Arc<AtomicUsize> {
+    let listener = TcpListener::bind((host, port)).unwrap();
+    let connections = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&connections);
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            counted.fetch_add(1, Ordering::Relaxed);
+            if let Ok(server) = TcpStream::connect(("127.0.0.1", target)) {
+                pipe(client.try_clone().unwrap(), server.try_clone().unwrap());
+                pipe(server, client);
+            }
+        }
+    });
+    connections
+}
+
+fn pipe(mut from: TcpStream, mut to: TcpStream) {
+    thread::spawn(move || {
+        let _ = io::copy(&mut from, &mut to);
+        let _ = to.shutdown(Shutdown::Both);
+    });
+}
+
+/// A holder connects while the name `stale` leads to an unrelated server. Then DNS corrects that
+/// name, gives `rotating` a second address of the same server, points `dead` at no server, and
+/// forgets `lost`. The bug: the holder stayed on the unrelated server.
+#[test]
+fn a_holder_follows_a_name_only_if_it_leads_to_another_server() {
+    let Some(scene) = scene_with(6) else { return };
+    let port = |node| scene.cluster.port(node);
+    forward("127.0.0.2", port(0), port(5));
+    let second_address = forward("127.0.0.2", port(1), port(1));
+    let names = ["stale", "rotating", "dead", "lost", "fixed"];
+    let urls = (0..5).map(|node| format!("--node=redis://{}:{} ", names[node], port(node)));
+    let urls: String = urls.collect();
+    let before = "127.0.0.2 stale\n127.0.0.1 rotating dead lost fixed\n";
+    scene.write("hosts", before);
+    let mut holder = start(&scene, &format!("run -v {urls} job -- sleep 600"));
+    scene.have("job", &[5, 1, 2, 3, 4]);
+
+    let after = "127.0.0.1 stale fixed\n127.0.0.2 rotating dead\n";
+    scene.write("hosts", after);
+    let connections = || second_address.load(Ordering::Relaxed);
+    eventually("the second address is tried", || connections() > 0);
+    scene.have("job", &[0]);
+    assert_eq!(connections(), 1);
+    let log = holder.stderr();
+    let failures: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("node is down"))
+        .collect();
+    assert_eq!(failures.len(), 1, "{log}");
+    assert_like(
+        failures[0],
+        "…stale:…now leads to another server, at 127.0.0.1…",
+    );
+    assert!(!holder.is_over(), "{log}");
+}
