@@ -35,6 +35,8 @@ pub enum FailureCause {
     UnknownCommand,
     /// The node's Unix socket is missing or not accessible, or no server listens on it.
     UnixSocket,
+    /// The DNS lookup of a host name has failed or timed out, so the server was not contacted.
+    Lookup,
 }
 
 /// The causes that [`NodeFailure::Unreachable`] may have.
@@ -46,6 +48,7 @@ const UNREACHABLE_CAUSES: &[FailureCause] = &[
     FailureCause::OpenFiles,
     FailureCause::ClosedAtOnce,
     FailureCause::UnixSocket,
+    FailureCause::Lookup,
 ];
 /// The causes that [`NodeFailure::Refused`] may have.
 const REFUSED_CAUSES: &[FailureCause] = &[
@@ -75,6 +78,7 @@ impl FailureCause {
             // The wording of the server's own error message.
             Self::UnknownCommand => "unknown command",
             Self::UnixSocket => "cannot connect to the Unix socket",
+            Self::Lookup => "the DNS lookup of",
         }
     }
 
@@ -107,6 +111,11 @@ impl FailureCause {
                 "Start the server. If it is running, check that the path in the node's URL matches \
                  `unixsocket` in redis.conf. Also check that `unixsocketperm` and the permissions \
                  of the directory allow this user to open the socket."
+            }
+            Self::Lookup => {
+                "Check the host name, and this machine's DNS, for example with `getent hosts NAME`. \
+                 The server was not contacted, and may be healthy. If lookups are only slow, raise \
+                 connect_timeout."
             }
             Self::OpenFiles => {
                 "Raise the limit of open files for this process, not for the server. Use `ulimit \

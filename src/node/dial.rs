@@ -86,9 +86,13 @@ impl Dialer {
         if began.until(self.config.env.now()) < limit / 2 {
             return classify_errors::unreachable(PAUSED_TIME_DETAIL);
         }
-        let detail = match *self.step.lock() {
+        let step = *self.step.lock();
+        let detail = match step {
             ConnectStep::Credentials => return no_credentials_within(limit),
-            ConnectStep::Connection => format!("{} {limit:?}", FailureCause::NoConnection),
+            ConnectStep::Connection => match self.config.connector.lookup_timeout(limit) {
+                Some(failure) => return failure,
+                None => format!("{} {limit:?}", FailureCause::NoConnection),
+            },
             ConnectStep::Greeting => {
                 format!("{} {limit:?} of connecting", FailureCause::NoGreeting)
             }

@@ -111,6 +111,11 @@ impl Connector for DirectOrCluster {
         self.tcp.addresses()
     }
 
+    fn lookup_timeout(&self, limit: Duration) -> Option<NodeFailure> {
+        let of_master = self.cluster.lookup_timeout(limit);
+        of_master.or_else(|| self.tcp.lookup_timeout(limit))
+    }
+
     fn address_to_probe(&self) -> Option<String> {
         self.current_connector().address_to_probe()
     }

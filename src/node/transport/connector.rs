@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures::future::{BoxFuture, FutureExt as _};
 
@@ -68,6 +68,12 @@ pub(crate) trait Connector: Send + Sync + 'static {
     /// Resolves the node's host name. Returns no addresses if the node has no single host name.
     fn addresses(&self) -> BoxFuture<'_, Vec<IpAddr>> {
         std::future::ready(Vec::new()).boxed()
+    }
+
+    /// The failure of a connection attempt that has timed out after `limit`, if it is still waiting
+    /// for a DNS lookup.
+    fn lookup_timeout(&self, _limit: Duration) -> Option<NodeFailure> {
+        None
     }
 
     /// Returns the dialed address if it could be a load balancer, which may route each connection

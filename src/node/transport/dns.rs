@@ -1,6 +1,7 @@
 //! Host name resolution, and connecting to the first of a host's addresses that accepts.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::LazyLock;
@@ -11,17 +12,13 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+use crate::error::{FailureCause, NodeFailure};
+use crate::node::connection::classify_errors;
 use crate::types::sync::Mutex;
 
 /// How long a connection attempt runs before the next address is tried in parallel, because a
 /// firewall may drop all packets to the first address. The value is from RFC 8305.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
-
-/// Connects to a host, using whichever of its addresses accepts first.
-pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses = resolve_host(host).await?.into_iter();
-    connect_to_any(addresses.map(|address| SocketAddr::new(address, port))).await
-}
 
 /// Resolves a host, which may be a name or a literal IP address.
 pub(super) async fn resolve_host(host: &str) -> io::Result<Vec<IpAddr>> {
@@ -31,7 +28,21 @@ pub(super) async fn resolve_host(host: &str) -> io::Result<Vec<IpAddr>> {
     }
 }
 
-async fn connect_to_any(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+/// The failure of a connection attempt that has timed out after `limit`, if the lookup of `host` is
+/// still in progress.
+pub(super) fn lookup_timeout(host: &str, limit: Duration) -> Option<NodeFailure> {
+    let is_pending = PENDING_LOOKUPS.lock().contains_key(host);
+    is_pending.then(|| lookup_failure(host, format_args!("took longer than {limit:?}")))
+}
+
+pub(super) fn lookup_failure(host: &str, problem: impl Display) -> NodeFailure {
+    classify_errors::unreachable(format_args!("{} {host} {problem}", FailureCause::Lookup))
+}
+
+/// Connects to whichever of the addresses accepts first.
+pub(super) async fn connect_to_any(
+    mut addresses: impl Iterator<Item = SocketAddr>,
+) -> io::Result<TcpStream> {
     let mut attempts = FuturesUnordered::new();
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     loop {

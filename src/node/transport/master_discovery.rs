@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::{self, BoxFuture};
 
 use super::connector::{Connector, OpenedStream};
+use super::dns;
 use super::login::{AsyncSupplier, send_auth};
 use super::tcp::{Tcp, Transport};
 use super::voter_login::VoterLogin;
@@ -221,7 +222,9 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
             self.send_query(voter).await
         };
         let reply = tokio::time::timeout(limit, query).await;
-        reply.unwrap_or(Err(timeout_failure))
+        reply.unwrap_or_else(|_| {
+            Err(dns::lookup_timeout(&voter.server.host, limit).unwrap_or(timeout_failure))
+        })
     }
 
     /// Queries a voter over its open connection, or else over a new one.
@@ -336,6 +339,11 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
                 }
             }
         })
+    }
+
+    fn lookup_timeout(&self, limit: Duration) -> Option<NodeFailure> {
+        let master = self.current_master.lock().clone()?;
+        dns::lookup_timeout(&master.host, limit)
     }
 
     fn discovered_address(&self) -> Option<String> {

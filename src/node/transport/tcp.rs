@@ -1,6 +1,6 @@
 //! The TCP connector, with optional TLS.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -81,6 +81,10 @@ impl Connector for Tcp {
         Box::pin(async { dns::resolve_host(&self.host).await.unwrap_or_default() })
     }
 
+    fn lookup_timeout(&self, limit: Duration) -> Option<NodeFailure> {
+        dns::lookup_timeout(&self.host, limit)
+    }
+
     fn address_to_probe(&self) -> Option<String> {
         Some(format!("{}:{}", self.host, self.port))
     }
@@ -88,8 +92,13 @@ impl Connector for Tcp {
 
 impl Tcp {
     async fn open(&self) -> Result<(TcpStream, Option<NamedPeer>), NodeFailure> {
+        let addresses = dns::resolve_host(&self.host).await.map_err(|error| {
+            let error = classify_errors::sanitize_detail(error);
+            dns::lookup_failure(&self.host, format_args!("has failed ({error})"))
+        })?;
+        let addresses = (addresses.into_iter()).map(|address| SocketAddr::new(address, self.port));
         let opening = async {
-            let stream = dns::connect(&self.host, self.port).await?;
+            let stream = dns::connect_to_any(addresses).await?;
             stream.set_nodelay(true)?;
             let socket = SockRef::from(&stream);
             socket.set_tcp_keepalive(

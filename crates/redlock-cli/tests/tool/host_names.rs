@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use crate::incidents::documented;
 use crate::support::{Running, Scene, assert_like, eventually, report_skipped};
 
 const NAMESPACE: &str = "unshare --user --map-root-user --mount";
@@ -92,4 +93,24 @@ fn a_holder_follows_a_name_only_if_it_leads_to_another_server() {
         "…stale:…now leads to another server, at 127.0.0.1…",
     );
     assert!(!holder.is_over(), "{log}");
+}
+
+/// The bug: a lookup that hung was reported as "no connection", with advice about dead servers.
+#[test]
+fn a_failed_or_hanging_lookup_is_named() {
+    let Some(scene) = scene_with(1) else { return };
+    let doctor = |url: &str| {
+        let options = "--sample=0s --set=connect_timeout=1s";
+        start(&scene, &format!("doctor {options} --node={url}")).finish()
+    };
+    scene.create("hosts");
+    let failed = doctor("redis://lock-0");
+    failed.prints(69, "…the DNS lookup of lock-0 has failed…");
+    // Opening a named pipe blocks until it has a writer.
+    scene.shell("rm hosts; mkfifo hosts").finish().ends(0);
+    let hanging = doctor("redis://lock-0");
+    hanging.prints(69, "…the DNS lookup of lock-0 took longer than 1s…");
+    hanging.prints(69, &documented("DNS is down"));
+    let sentinel = doctor("redis+sentinel://sentinel/main");
+    sentinel.prints(69, "…the DNS lookup of sentinel took longer than…");
 }

@@ -22,7 +22,7 @@ const ASKED: usize = 60;
 const ASKED_EVERY: Duration = Duration::from_millis(500);
 
 /// The phrases of `redlock doctor` that docs/troubleshooting.md lists for an incident, in order.
-fn documented(incident: &str) -> String {
+pub(crate) fn documented(incident: &str) -> String {
     let page = include_str!("../../../../docs/troubleshooting.md");
     let begin = format!("| {incident} | ");
     let row = page.lines().find(|line| line.starts_with(&begin));
