@@ -414,6 +414,18 @@ async fn discovered_sentinels_report_a_failover_without_the_listed_one() {
     locks_on(&redlock, &service.servers, 1).await;
 }
 
+/// The bug: a URL with two of three sentinels did not survive the death of one of the two.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_omitted_sentinel_completes_the_majority_after_a_listed_one_dies() {
+    let service = Service::start();
+    service.is_watched().await;
+    let third = format!(",127.0.0.1:{}", service.sentinels.port(2));
+    let client = builder().nodes([service.url().replace(&third, "")]);
+    service.sentinels.kill(0).unwrap();
+    let redlock = client.connect().await.unwrap();
+    assert!(redlock.nodes()[0].is_connected(), "{:?}", redlock.nodes());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn forbidden_discovery_affects_only_urls_with_too_few_sentinels() {
     let rule = "asker on >one -@all +sentinel|master";

@@ -96,9 +96,9 @@ pub(crate) struct MasterReport {
     pub(super) epoch: u64,
     /// The number of voters that the reporting voter knows, including itself.
     pub(super) voters: usize,
-    /// The voters that the reporting voter knows. Empty if the URL lists enough Sentinels.
+    /// The voters that the reporting voter knows. Empty if the URL lists all Sentinels.
     pub(super) members: Vec<Server>,
-    /// The run id of the reporting Sentinel. Read only if the URL lists too few Sentinels.
+    /// The run id of the reporting Sentinel. Read only if the URL omits some Sentinels.
     pub(super) run_id: Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! The roster of a service's Sentinels: which addresses are queried, and whose replies count.
 //!
-//! If the URL lists too few Sentinels for a majority, the roster adds the peers that they report. A
-//! listed name may lead to any Sentinel, so replies are then told apart by run id.
+//! If the URL omits some Sentinels, the roster adds the peers that the listed ones report. A listed
+//! name may lead to any Sentinel, so replies are then told apart by run id.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -40,11 +40,11 @@ impl SentinelRoster {
 
     /// Whether the Sentinel that sent `report` must be asked for its run id and its peers.
     pub(super) fn needs_discovery(&self, report: &MasterReport) -> bool {
-        !self.discovered.is_empty() || self.lists_too_few_of(report.voters)
+        !self.discovered.is_empty() || self.omits_some_of(report.voters)
     }
 
-    fn lists_too_few_of(&self, reported: usize) -> bool {
-        self.listed.len() <= reported.max(self.total_min) / 2
+    fn omits_some_of(&self, reported: usize) -> bool {
+        self.listed.len() < reported.max(self.total_min)
     }
 
     /// Evaluates the replies of one round, and updates the roster.
@@ -67,7 +67,7 @@ impl SentinelRoster {
             self.discovered.clear();
         }
         self.total_min = self.total_min.max(reports(&replies).count());
-        if self.lists_too_few_of(reported) {
+        if self.omits_some_of(reported) {
             peers.append(&mut self.discovered);
             for peer in peers {
                 if self.discovered.len() < DISCOVERED_MAX && !self.discovered.contains(&peer) {

@@ -138,3 +138,14 @@ fn listed_sentinels_decide_again_after_discovered_ones_are_removed() {
     assert!(sentinels.conclude(replies("abc", "abcdef")).master.is_err());
     assert!(sentinels.conclude(replies("abc", "abc")).master.is_ok());
 }
+
+/// The URL lists two of three Sentinels, and one of the two dies. The bug: two were a majority, so
+/// the third was never discovered, and the node lost its vote.
+#[test]
+fn an_omitted_sentinel_replaces_a_listed_one_although_the_listed_were_a_majority() {
+    let sentinels = Sentinels::new("locks".into(), "ab".chars().map(server).collect());
+    let polled = hosts(&sentinels.conclude(replies("ab", "abc")));
+    assert!(polled.contains('c'), "{polled}");
+    assert!(sentinels.conclude(replies("bc", "abc")).master.is_ok());
+    assert!(sentinels.conclude(replies("b", "abc")).master.is_err());
+}
