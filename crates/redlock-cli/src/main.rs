@@ -87,7 +87,11 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return usage_errors::report_clap_error(&error),
     };
-    let report = cli.report.start();
+    let report = if matches!(cli.command, Command::Elect(_) | Command::Serve(_)) {
+        cli.report.start_service()
+    } else {
+        cli.report.start()
+    };
     let is_load = matches!(cli.command, Command::Bench(_) | Command::Serve(_));
     #[cfg(feature = "lab")]
     let is_load = is_load || matches!(cli.command, Command::ChaosClient(_));

@@ -1,14 +1,16 @@
 //! The tool's notices, logging and top-level error reporting. All of them go to stderr, because
 //! stdout is reserved for results and for the command of `redlock run`.
 
-use std::fmt;
+use std::collections::HashSet;
+use std::fmt::{self, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
 
 use clap::ArgAction;
 use tokio::runtime::Builder;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
@@ -25,6 +27,10 @@ const HELP_HEADING: &str = "Output";
 /// The log filter without `--verbose`: the events that a waiting user should see anyway.
 const DEFAULT_LOG_FILTER: &str =
     "redlock_quorum::lease::acquire=warn,redlock_quorum::config=warn,redlock_serve=info";
+
+/// The log target of the library's events about the failure and recovery of a node. The library
+/// limits their rate.
+const NODE_EVENTS: &str = "redlock_quorum::node::supervisor";
 
 /// How much to print.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -59,15 +65,25 @@ pub enum Threads {
 impl ReportArgs {
     /// Installs the log subscriber for the chosen verbosity, and returns the reporting mode.
     pub fn start(self) -> Report {
+        self.start_with(DEFAULT_LOG_FILTER)
+    }
+
+    /// Like [`start`](Self::start), for a subcommand that runs as a service. It also logs the
+    /// failure and the recovery of each node.
+    pub fn start_service(self) -> Report {
+        self.start_with(&format!("{DEFAULT_LOG_FILTER},{NODE_EVENTS}=info"))
+    }
+
+    fn start_with(self, default_filter: &str) -> Report {
         let Self { quiet, verbose } = self;
         let level = match verbose {
             0 if quiet => return Report::Quiet,
             0 => {
                 let notices =
-                    tracing_subscriber::fmt().with_env_filter(EnvFilter::new(DEFAULT_LOG_FILTER));
+                    tracing_subscriber::fmt().with_env_filter(EnvFilter::new(default_filter));
                 notices
                     .with_writer(|| Stderr)
-                    .event_format(NoticeFormatter)
+                    .event_format(NoticeFormatter::default())
                     .init();
                 return Report::Speaking;
             }
@@ -147,7 +163,31 @@ fn format_notice(text: &str) -> String {
 }
 
 /// Formats a log event as a bare message, like one of the tool's own notices.
-struct NoticeFormatter;
+#[derive(Default)]
+struct NoticeFormatter {
+    /// The nodes whose failure has been logged, and whose recovery has not.
+    failed_nodes: Mutex<HashSet<String>>,
+}
+
+impl NoticeFormatter {
+    /// Formats an event about a node; `None` if the node is up without having failed.
+    fn node_notice(&self, level: Level, fields: EventFields) -> Option<String> {
+        let mut text = format!("{}: {}", fields.node, fields.message);
+        if let Some(reason) = fields.reason {
+            let _ = write!(text, ": {reason}");
+        }
+        if let Some(repeated) = fields.repeated {
+            let _ = write!(text, " (failures since the last line: {repeated})");
+        }
+        let failed = self.failed_nodes.lock();
+        let mut failed = failed.unwrap_or_else(PoisonError::into_inner);
+        if level == Level::INFO {
+            return failed.remove(&fields.node).then_some(text);
+        }
+        failed.insert(fields.node);
+        Some(text)
+    }
+}
 
 impl<S, N> FormatEvent<S, N> for NoticeFormatter
 where
@@ -160,18 +200,35 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let mut message = MessageVisitor(String::new());
-        event.record(&mut message);
-        writeln!(writer, "{}", format_notice(&message.0))
+        let mut fields = EventFields::default();
+        event.record(&mut fields);
+        let metadata = event.metadata();
+        let text = match metadata.target() {
+            NODE_EVENTS => self.node_notice(*metadata.level(), fields),
+            _ => Some(fields.message),
+        };
+        text.map_or(Ok(()), |text| writeln!(writer, "{}", format_notice(&text)))
     }
 }
 
-struct MessageVisitor(String);
+/// The fields of a log event that a notice may show.
+#[derive(Default)]
+struct EventFields {
+    message: String,
+    node: String,
+    reason: Option<String>,
+    repeated: Option<String>,
+}
 
-impl Visit for MessageVisitor {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            self.0 = format!("{value:?}");
+        let value = format!("{value:?}");
+        match field.name() {
+            "message" => self.message = value,
+            "node" => self.node = value,
+            "reason" => self.reason = Some(value),
+            "repeated" => self.repeated = Some(value),
+            _ => {}
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use redlock_testing::Reply;
+use redlock_testing::{Data, Reply};
 use rustix::process::Signal;
 
 use crate::support::{Running, Scene};
@@ -103,4 +103,28 @@ fn listen_address_may_be_a_bare_port() {
     }
     let wrong = scene.run("serve --listen nowhere");
     wrong.tells(64, "…127.0.0.1:6390…");
+}
+
+/// The bug: nothing was logged until a second node failed, and locking stopped.
+#[test]
+fn serve_and_elect_log_the_failure_and_the_recovery_of_one_node() {
+    let scene = Scene::new(3);
+    let (proxy, _) = serve(&scene, "");
+    let leader = scene.holder("elect job", "leads");
+    let job = scene.holder("run other", "runs");
+    let node = scene.name(1);
+    scene.kill(&[1]);
+    for service in [&proxy, &leader] {
+        service.tells(&format!("redlock: {node}: node is down: connection lost"));
+        service.tells("unreachable: Connection refused");
+    }
+    scene.restart(&[1], Data::Kept);
+    for service in [&proxy, &leader] {
+        service.tells(&format!("redlock: {node}: node is up"));
+        let log = service.stderr();
+        assert_eq!(log.matches("node is up").count(), 1, "{log}");
+    }
+    // Cron would mail this output.
+    scene.create("go");
+    job.finish().quietly(0);
 }
