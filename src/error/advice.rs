@@ -82,7 +82,9 @@ impl FailureCause {
         }
     }
 
-    fn advice(self) -> &'static str {
+    /// Advice for an operator on how to remove this cause.
+    #[must_use]
+    pub fn advice(self) -> &'static str {
         match self {
             Self::ConnectionRefused => {
                 "Start the server. If it is running, check the host and port in the node's URL, \

@@ -103,6 +103,8 @@ pub struct NodeFacts {
     was_rewritten: bool,
     /// The number of keys evicted since the server process started.
     evicted_keys: Option<u64>,
+    /// The result of the permission check in the handshake.
+    pub(super) missing_commands: Vec<String>,
 }
 
 /// The reason why a node cannot be used, with its facts if they are known.
@@ -268,6 +270,7 @@ impl NodeFacts {
                 || info.text_or_empty("aof_rewrite_scheduled") != "0",
             was_rewritten: info.text_or_empty("aof_last_rewrite_time_sec") != "-1",
             evicted_keys: info.number("evicted_keys"),
+            missing_commands: Vec::new(),
         })
     }
 
@@ -318,6 +321,13 @@ impl NodeFacts {
     #[must_use]
     pub fn missing_facts(&self) -> Option<&str> {
         self.missing_facts.as_deref()
+    }
+
+    /// The commands that locks need but the server lacks, for example because of `rename-command`.
+    /// Such a server still votes, but may fail to renew, release or queue for a lock.
+    #[must_use]
+    pub fn missing_commands(&self) -> &[String] {
+        &self.missing_commands
     }
 
     /// `slot` is the state of our hash slot, if the server is a cluster member.

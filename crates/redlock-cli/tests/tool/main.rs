@@ -56,6 +56,7 @@ mod run_signals;
 mod sandbox;
 mod secrets;
 mod serve;
+mod shared_server;
 mod stderr;
 mod support;
 mod tls;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use redlock_console::output::short;
-use redlock_quorum::{Persistence, Settings, TlsCause};
+use redlock_quorum::{FailureCause, Persistence, Settings, TlsCause};
 
 use super::{client_limit, client_settings_checks};
 use crate::node_list_format::{PossiblyMovedNodes, format_list_with_names};
@@ -68,6 +68,7 @@ pub(super) fn collect_findings(
         )
     }));
     findings.extend(expiring_certificate_findings(nodes));
+    findings.extend(nodes.iter().filter_map(missing_commands_finding));
     findings.extend(eviction_finding(nodes));
     findings.extend(lost_writes_finding(nodes, settings));
     findings.extend(durability_findings(nodes, settings.quarantine()));
@@ -95,6 +96,19 @@ fn lost_vote_finding(node: &SurveyedNode) -> Option<Finding> {
         (None, None) => failure.to_string(),
     };
     Some(problem(vec![node.name.clone()], what, failure.advice()))
+}
+
+fn missing_commands_finding(node: &SurveyedNode) -> Option<Finding> {
+    let missing = node.facts.as_ref()?.missing_commands().join(", ");
+    (!missing.is_empty()).then(|| {
+        problem(
+            vec![node.name.clone()],
+            format!(
+                "it lacks commands that clients need to acquire, renew or release locks: {missing}"
+            ),
+            FailureCause::UnknownCommand.advice(),
+        )
+    })
 }
 
 /// Returns a finding for each node whose connection relies on a certificate that expires soon.
