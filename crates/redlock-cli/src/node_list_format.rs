@@ -50,6 +50,29 @@ pub(crate) fn list_state_label(list: &ListInUse) -> (&'static str, Tone) {
     }
 }
 
+/// Servers with the same node id, because the data of one was copied to the others.
+pub(crate) struct CopiedNodes {
+    pub(crate) nodes: Vec<String>,
+}
+
+impl CopiedNodes {
+    pub(crate) const DESCRIPTION: &str = "one of these servers has a copy of the other's data. A client that uses both puts one \
+         of them in quarantine, and may choose the original";
+    pub(crate) const ADVICE: &str = "Run `DEL redlock-quorum:node` on the copy only, in the database of the locks. That key \
+         holds no application data. In a Redis Cluster, it has the prefix {redlock-quorum}.";
+
+    /// Finds the first such group among the connected nodes.
+    pub(crate) fn detect(nodes: &[NodeStatus]) -> Option<Self> {
+        let connected = nodes.iter().filter(|node| node.is_connected());
+        connected.clone().find_map(|node| {
+            let id = node.id()?;
+            let alike = connected.clone().filter(|other| other.id() == Some(id));
+            let nodes: Vec<_> = alike.map(|node| node.name().to_owned()).collect();
+            (nodes.len() > 1).then_some(Self { nodes })
+        })
+    }
+}
+
 /// Configured nodes that did not reply and may have been removed by a membership change.
 ///
 /// Node records identify nodes by id, and this client cannot read the id of an unreachable node. So

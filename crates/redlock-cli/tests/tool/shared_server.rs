@@ -4,7 +4,7 @@ use redlock_testing::LocalCluster;
 
 use crate::incidents::documented;
 use crate::serve::serve;
-use crate::support::Scene;
+use crate::support::{Scene, assert_like};
 
 /// The bug: `redlock doctor` said healthy, although no lock could be renewed or released.
 #[test]
@@ -21,4 +21,48 @@ fn renamed_commands_fail_the_health_check_but_do_not_stop_locking() {
     assert!(scene.has("ran"));
     let (proxy, _) = serve(&scene, "");
     proxy.tells("the server lacks commands that locks need: DEL, PEXPIRE, ZREM");
+}
+
+/// The only node moves to its replica, and the operator checks both lists while the original is
+/// slow to reply. The bug: the check gave the original a new id, which stopped all locking.
+#[test]
+fn a_move_to_a_replica_never_quarantines_the_original() {
+    let servers = LocalCluster::builder().nodes(2);
+    let scene = Scene::of(servers.directive("repl-diskless-sync-delay", 0));
+    let short = "--set=ttl=4s --set=max_ttl=4s";
+    let job = format!("run --no-wait {short} {} job -- true", scene.nodes(&[0]));
+    scene.run(&job).quietly(0);
+    let id = |node| scene.redis(node, "HGET redlock-quorum:node id");
+    let original = id(0);
+    scene.redis(0, "SET order:1 paid");
+    scene.redis(1, &format!("REPLICAOF 127.0.0.1 {}", scene.cluster.port(0)));
+    scene.informs(1, "master_link_status:up");
+    let page = include_str!("../../../../docs/operations.md").lines();
+    let steps = page.filter_map(|line| line.strip_prefix("redis-cli -h new "));
+    let [promote, remove_record] = steps.collect::<Vec<_>>()[..] else {
+        panic!("docs/operations.md has other steps")
+    };
+    scene.redis(1, promote);
+
+    let next = scene.cluster.url(1);
+    let both = format!("{short} {} --set=next_nodes={next}", scene.nodes(&[0]));
+    scene.redis(0, "CLIENT PAUSE 500");
+    let doctor = scene.run(&format!("doctor --sample=0s {both}"));
+    assert_like(
+        &doctor.stdout,
+        &format!("…problem: …a copy…`{remove_record}`…"),
+    );
+    scene.redis(0, "CLIENT PAUSE 500");
+    let waiting = scene.start(&format!("nodes wait {both}"));
+    waiting.tells(remove_record);
+    assert_eq!([id(0), id(1)], [original.clone(), original.clone()]);
+
+    scene.redis(1, remove_record);
+    scene.run(&job).quietly(0);
+    waiting.finish().prints(0, "all 2 nodes vote\n");
+    scene
+        .run(&format!("run --no-wait {both} job -- true"))
+        .quietly(0);
+    assert_eq!(id(0), original);
+    assert_eq!(scene.redis(1, "GET order:1").text(), Some("paid"));
 }

@@ -89,7 +89,9 @@ impl Snapshot {
             is_declared_new: report.is_declared_new
                 || self.settings.new_nodes == NewNodeAssumption::HoldNoLocks,
             new_id: format!("{:016x}", client.random),
-            is_copy: self.has_copy_of_record(node, report),
+            // The server that is observed second may be the original, so a client that only checks
+            // the nodes must not replace its record.
+            is_copy: !self.settings.is_read_only && self.has_copy_of_record(node, report),
             missing_versions: report
                 .record
                 .as_ref()

@@ -7,7 +7,7 @@ use redlock_console::output::short;
 use redlock_quorum::{FailureCause, Persistence, Settings, TlsCause};
 
 use super::{client_limit, client_settings_checks};
-use crate::node_list_format::{PossiblyMovedNodes, format_list_with_names};
+use crate::node_list_format::{CopiedNodes, PossiblyMovedNodes, format_list_with_names};
 use crate::node_report::{ExpiringCertificate, SurveyedNode};
 use crate::subcommands::run::conflicting_lists::ConflictingList;
 
@@ -50,6 +50,7 @@ pub(super) fn collect_findings(
     nodes: &[SurveyedNode],
     others: &[ConflictingList],
     moved: Option<PossiblyMovedNodes>,
+    copied: Option<CopiedNodes>,
     settings: &Settings,
     longest_max_ttl: Duration,
     skew: Option<Duration>,
@@ -66,6 +67,10 @@ pub(super) fn collect_findings(
             moved.description(),
             PossiblyMovedNodes::ADVICE,
         )
+    }));
+    findings.extend(copied.map(|copied| {
+        let what = CopiedNodes::DESCRIPTION.to_owned();
+        problem(copied.nodes, what, CopiedNodes::ADVICE)
     }));
     findings.extend(expiring_certificate_findings(nodes));
     findings.extend(nodes.iter().filter_map(missing_commands_finding));

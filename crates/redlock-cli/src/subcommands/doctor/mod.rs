@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use findings::{Finding, Severity};
 
-use crate::node_list_format::PossiblyMovedNodes;
+use crate::node_list_format::{CopiedNodes, PossiblyMovedNodes};
 use crate::node_report::{self, SurveyedNode, form_quorum};
 use crate::subcommands::run::conflicting_lists;
 use crate::watch::{View, WatchArgs};
@@ -163,8 +163,10 @@ async fn run_health_check(settings: &Settings, sample: Duration) -> Diagnosis {
     };
     let others = conflicting_lists::active_conflicting_lists(&redlock.nodes(), settings);
     let moved = PossiblyMovedNodes::detect(&redlock.nodes());
+    let copied = CopiedNodes::detect(&redlock.nodes());
     let longest = redlock.longest_max_ttl();
-    let findings = findings::collect_findings(&nodes, &others, moved, settings, longest, skew);
+    let findings =
+        findings::collect_findings(&nodes, &others, moved, copied, settings, longest, skew);
     let voting = nodes.iter().filter(|node| node.is_voting()).count();
     let lost = settings.nodes() - voting;
     let quorum = QuorumStatus {

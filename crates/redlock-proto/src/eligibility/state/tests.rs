@@ -220,6 +220,23 @@ fn a_copy_of_another_node_gets_a_new_id() {
     assert!(!client.grant_counts(1, at(1)));
 }
 
+/// A health check of both node lists observes the copy first. The bug: the original got a new id,
+/// and with it a quarantine.
+#[test]
+fn a_read_only_client_gives_no_new_id_to_a_copy_or_its_original() {
+    let (_, [mut original, mut copy, _]) = running();
+    copy.record.clone_from(&original.record);
+    let id = original.record.as_ref().unwrap().id.clone();
+    let mut settings = settings(2);
+    settings.is_read_only = true;
+    let mut client = Client::new(settings, at(1));
+    let _ = client.connect(main_connection(1), &mut copy, at(1));
+    let _ = client.connect(main_connection(0), &mut original, at(1));
+    let _ = client.observe(1, &mut copy, at(2));
+    assert_eq!(original.record.unwrap().id, id);
+    assert_eq!(copy.record.unwrap().id, id);
+}
+
 #[test]
 fn a_server_that_may_lose_keys_is_refused_after_its_record_is_written() {
     let mut evicting = Server::declared_new(1);
