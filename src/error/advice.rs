@@ -1,5 +1,8 @@
 //! Advice for operators about a node that does not vote, and the failure causes that select the
 //! advice.
+//!
+//! A node may also hold application data. Advice that changes its persistence, eviction or
+//! replication, or that restarts it, must say what that does to the other data.
 
 use std::fmt;
 
@@ -73,7 +76,7 @@ impl FailureCause {
             Self::Busy => "a script is blocking the server (BUSY)",
             Self::DiskFails => "the server rejects writes because it cannot write to its disk",
             Self::TooFewReplicas => {
-                "the server has fewer replicas than min-replicas-to-write requires; set that to 0"
+                "the server has fewer replicas than min-replicas-to-write requires"
             }
             // The wording of the server's own error message.
             Self::UnknownCommand => "unknown command",
@@ -107,7 +110,8 @@ impl FailureCause {
                 "If the node is far away, raise connect_timeout and node_timeout; `redlock tune` \
                  proposes values. Otherwise check its disk load, because `appendfsync always` \
                  makes all clients wait for each write. Also check its CPU load and `SLOWLOG \
-                 GET`. If its writes have been paused, run `CLIENT UNPAUSE`."
+                 GET`. If its writes have been paused, run `CLIENT UNPAUSE`, but not during a \
+                 failover or a migration, which could then lose application data."
             }
             Self::UnixSocket => {
                 "Start the server. If it is running, check that the path in the node's URL matches \
@@ -130,22 +134,27 @@ impl FailureCause {
                  case, raise maxclients."
             }
             Self::Busy => {
-                "Stop the script with `SCRIPT KILL`, or a function with `FUNCTION KILL`. The \
-                 server refuses this if the script has already written data. In that case wait \
-                 for it to finish, because `SHUTDOWN NOSAVE` would lose data."
+                "Stop the script with `SCRIPT KILL`, or a function with `FUNCTION KILL`; the \
+                 application that started it gets an error. The server refuses this if the script \
+                 has already written data. In that case wait for it to finish, because `SHUTDOWN \
+                 NOSAVE` would lose data."
             }
             Self::DiskFails => {
-                "Check the server's log: either its disk is full, or it cannot write snapshots. \
-                 Lock nodes do not need snapshots, so you can disable them with `CONFIG SET save \
-                 \"\"` and in redis.conf."
+                "Read the server's log, and free disk space or make its data directory writable. \
+                 The server accepts writes again once it has saved; `BGSAVE` retries a snapshot \
+                 now. Do not restart it or turn off persistence before that, because unsaved \
+                 application data would be lost."
             }
             Self::TooFewReplicas => {
-                "Run `CONFIG SET min-replicas-to-write 0`, and make the same change in \
-                 redis.conf. Lock nodes do not need replicas."
+                "Bring the replicas back; `INFO replication` lists them. If the server holds only \
+                 locks, set min-replicas-to-write to 0 instead. On a shared server, that would let \
+                 a failover lose more application data."
             }
             Self::UnknownCommand => {
-                "Remove rename-command from redis.conf, and restart the server. If it is a proxy, \
-                 connect to the server behind it, because a proxy cannot be a node."
+                "Remove rename-command from redis.conf, and restart the server. On a shared \
+                 server, save the application data first, and use ACL rules to keep the command \
+                 from other users. If it is a proxy, connect to the server behind it, because a \
+                 proxy cannot be a node."
             }
         }
     }
@@ -230,7 +239,7 @@ impl NodeFailure {
             }
             Self::OutOfMemory => {
                 "Raise maxmemory, or move application data to another server. Do not enable \
-                 eviction or flush the node, because that would delete locks."
+                 eviction or flush the node, because that would delete locks and application data."
             }
             Self::Quarantined { cause, .. } => cause.advice(),
             Self::NotObserved => {
@@ -264,9 +273,10 @@ impl NodeFailure {
                  the other clients has stopped."
             }
             Self::NotMaster { .. } => {
-                "If the server became a replica by mistake, run `REPLICAOF NO ONE` on it. \
-                 Otherwise replace it with its master in the node list of all clients. If that \
-                 master is already in the list, use another independent master."
+                "Replace the server with its master in the node list of all clients. If that \
+                 master is already in the list, use another independent master. Only if the server \
+                 became a replica by mistake, run `REPLICAOF NO ONE` on it: it then stops \
+                 receiving its master's application data."
             }
             Self::NotStandalone { .. } => {
                 "To use the master that these sentinels monitor, configure the node with a \
@@ -275,8 +285,9 @@ impl NodeFailure {
             Self::Duplicate { .. } => {
                 "One server must not vote twice. Replace one of the two entries with an \
                  independent server, in the node list of all clients. A whole Redis Cluster \
-                 counts as one node, so list it only once. If the second server runs on a copy of \
-                 the first one's data, empty it."
+                 counts as one node, so list it only once. If one server runs on a copy of the \
+                 other's data, run `DEL redlock-quorum:node` on the copy, which deletes no \
+                 application data."
             }
             Self::SeveralMasters => {
                 "Configure each master with its own address, in all clients. In Kubernetes, use \
@@ -290,9 +301,10 @@ impl NodeFailure {
             Self::MayEvict { .. } => {
                 "Set maxmemory-policy to noeviction, because an evicted lock can be granted \
                  twice. Use `CONFIG SET` and redis.conf, or the parameter group (ElastiCache) or \
-                 instance configuration (Memorystore) of a managed service. If this is a shared \
-                 cache whose policy you cannot change, dangerous_allow_eviction lets the node \
-                 vote anyway; two clients can then hold the same lock when its memory is full."
+                 instance configuration (Memorystore) of a managed service. A full server then \
+                 rejects writes of application data too, so on a shared cache, move the locks to \
+                 another server instead. Or set dangerous_allow_eviction, which lets the node vote \
+                 anyway; two clients can then hold the same lock when its memory is full."
             }
             Self::MayLoseWrites { .. } => {
                 "Use a server that reports run_id, master_replid and maxmemory in INFO, or set \
@@ -301,9 +313,9 @@ impl NodeFailure {
                  lock. See docs/servers.md."
             }
             Self::ReadOnly { .. } => {
-                "Check the server's role with `INFO replication`. If it became a replica by \
-                 mistake, run `REPLICAOF NO ONE` on it. Otherwise replace it with its master in \
-                 the node list."
+                "Check the server's role with `INFO replication`. If it is a replica, replace it \
+                 with its master in the node list. Only if it became a replica by mistake, run \
+                 `REPLICAOF NO ONE` on it: it then stops receiving its master's application data."
             }
             Self::Loading => "Wait until the server has loaded its data files.",
             Self::Refused { .. } => {
@@ -335,7 +347,7 @@ impl TlsCause {
             // `CONFIG SET`.
             Self::Expired => {
                 "Renew the certificate. The server does not notice a new file by itself, so run \
-                 `CONFIG SET tls-cert-file FILE` or restart it."
+                 `CONFIG SET tls-cert-file FILE`."
             }
             Self::UnknownIssuer => {
                 "Set tls_ca_file to the CA that signed the server's certificate. If you have \

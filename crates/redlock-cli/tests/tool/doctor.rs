@@ -233,8 +233,10 @@ fn non_durable_nodes_an_even_node_count_and_a_low_max_ttl_are_only_notes() {
     }
 }
 
+/// The bug: the advice was to turn off snapshots, which lost the application's data at the next
+/// restart.
 #[test]
-fn a_node_that_cannot_write_snapshots_is_reported() {
+fn a_node_that_cannot_write_snapshots_is_reported_and_repaired_without_losing_them() {
     let scene = Scene::new(3);
     let setting = |name| {
         let Reply::Array(pair) = scene.redis(1, &format!("CONFIG GET {name}")) else {
@@ -248,10 +250,12 @@ fn a_node_that_cannot_write_snapshots_is_reported() {
     scene.redis(1, "CONFIG SET save '3600 1'");
     scene.redis(1, "BGSAVE");
     scene.informs(1, "rdb_last_bgsave_status:err");
-    let advice = "…CONFIG SET save \"\"…";
+    let advice = "…make its data directory writable…`BGSAVE`…Do not…turn off persistence…";
     let full = problem(&scene, 1, "…write to its disk…", advice);
     examine(&scene, "", 1, &full);
-    scene.redis(1, "CONFIG SET save ''");
+    fs::remove_dir_all(snapshot).unwrap();
+    scene.redis(1, "BGSAVE");
+    scene.informs(1, "rdb_last_bgsave_status:ok");
     examine(&scene, "", 0, &json!({}));
 }
 
@@ -307,7 +311,7 @@ fn each_unusable_node_is_reported_with_its_cause_and_remedy() {
         (
             "CONFIG SET min-replicas-to-write 1",
             "refused",
-            "min-replicas-to-write 0",
+            "min-replicas-to-write to 0",
         ),
         (
             &format!("REPLICAOF 127.0.0.1 {first}"),

@@ -4,7 +4,7 @@ use redlock_testing::LocalCluster;
 
 use crate::incidents::documented;
 use crate::serve::serve;
-use crate::support::{Scene, assert_like};
+use crate::support::{Scene, assert_like, eventually, is_like};
 
 /// The bug: `redlock doctor` said healthy, although no lock could be renewed or released.
 #[test]
@@ -65,4 +65,32 @@ fn a_move_to_a_replica_never_quarantines_the_original() {
         .quietly(0);
     assert_eq!(id(0), original);
     assert_eq!(scene.redis(1, "GET order:1").text(), Some("paid"));
+}
+
+/// A full cache evicts the node's record, as docs/nodes.md describes.
+#[test]
+fn an_evicted_record_starts_a_quarantine_although_eviction_is_allowed() {
+    let scene = Scene::new(1);
+    let job = "run --no-wait --set=dangerous_allow_eviction=true job -- true";
+    scene.run(job).quietly(0);
+    scene.redis(0, "CONFIG SET maxmemory-policy allkeys-lru");
+    scene.redis(0, "CONFIG SET maxmemory 1");
+    eventually("the record is evicted", || {
+        scene.redis(0, "DBSIZE").int() == Some(0)
+    });
+    scene.redis(0, "CONFIG SET maxmemory 100mb");
+    let refused = scene.run(job);
+    refused.tells(69, "…it has evicted keys…move the locks…application data…");
+}
+
+/// The effect and the remedy that docs/serve.md describes.
+#[test]
+fn an_idle_proxy_lengthens_the_quarantine_unless_its_max_ttl_is_lowered() {
+    for (options, is_lengthened) in [("", true), ("--max-ttl=4s", false)] {
+        let scene = Scene::new(1);
+        let _proxy = serve(&scene, options);
+        let doctor = scene.run("doctor --sample=0s --set=ttl=4s --set=max_ttl=4s");
+        let note = "…other clients use leases of up to 20s…`redlock serve`…";
+        assert_eq!(is_like(&doctor.stdout, note), is_lengthened, "{doctor:?}");
+    }
 }

@@ -121,8 +121,9 @@ impl QuarantineCause {
                 "Wait until the quarantine is over. Do not restore backups on lock nodes."
             }
             Self::Evicted => {
-                "Wait until the quarantine is over. Make sure that maxmemory-policy is also \
-                 noeviction in redis.conf, or in the parameters of the managed service."
+                "Wait until the quarantine is over. To prevent the next one, raise maxmemory, or \
+                 move the locks to a server that never evicts. If you set maxmemory-policy to \
+                 noeviction instead, a full server rejects writes of application data too."
             }
             Self::Stepped => {
                 "Wait until the quarantine is over. Make sure that NTP is running on the node."

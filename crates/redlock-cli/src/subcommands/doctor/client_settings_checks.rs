@@ -229,9 +229,10 @@ fn longer_max_ttl_finding(settings: &Settings, longest: Duration) -> Option<Find
                 setting(longest),
                 setting(ours)
             ),
-            "Locks that are renewed automatically do not need a long TTL. The nodes clear their \
-             record of a long lease when it expires. If its holder has died, you can clear the \
-             record now with `redlock nodes forget`.",
+            "Locks that are renewed automatically do not need a long TTL. `redlock serve` counts with \
+             its --max-ttl, even while it is idle. The nodes clear their record of a long lease \
+             when it expires. If its holder has died, you can clear the record now with \
+             `redlock nodes forget`.",
         )
     })
 }

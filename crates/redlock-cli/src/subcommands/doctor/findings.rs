@@ -231,7 +231,9 @@ fn eviction_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
             "may evict locks when its memory is full, and dangerous_allow_eviction lets it vote"
                 .to_owned(),
             "Set maxmemory-policy to noeviction, in redis.conf or in the parameters of the \
-             managed service. Then remove dangerous_allow_eviction.",
+             managed service. A full server then rejects writes of application data too, so on a \
+             shared cache, move the locks to another server instead. Then remove \
+             dangerous_allow_eviction.",
         )
     })
 }
@@ -291,7 +293,8 @@ fn durability_findings(nodes: &[SurveyedNode], quarantine: Duration) -> Vec<Find
             "Run `CONFIG SET appendonly yes` and `CONFIG SET appendfsync always` first. Then add \
              both to redis.conf, together with `no-appendfsync-on-rewrite no`. If you only edit \
              the file and restart, the server starts with no data. Redis 8.2 and later also need \
-             `io-threads 1`.",
+             `io-threads 1`. On a shared server, these settings slow down every write of \
+             application data too.",
         ));
     }
     let silent = node_names(of(Persistence::NotTold));
