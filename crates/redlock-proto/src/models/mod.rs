@@ -2,11 +2,11 @@
 //!
 //! The models run the shipped state machines: `EligibilityState` and `LeaseState` decide in a model
 //! as they do in the library. Only nodes, network and time are modelled. Each model also contains
-//! rules that are known to be wrong, and the same search must find a counterexample to each.
+//! rules that are known to be wrong. A search that finds no counterexample proves something only if
+//! it finds one for a wrong rule, so [`assert_safe`] does both, within the same bounds.
 //!
-//! `make model` searches the full bounds in a release build, and prints the numbers of states. In a
-//! debug build, the tests visit only the first states of each model, and search for some of the
-//! counterexamples.
+//! A debug build searches only the smallest scenarios of each test, but searches them completely.
+//! `make model` searches all scenarios in a release build, and prints the numbers of states.
 
 mod clock_guard;
 mod fencing;
@@ -19,97 +19,107 @@ mod side_connection;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use stateright::{Checker, HasDiscoveries, Model, Path};
+use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::NodeRecord;
 
-/// How far the searches go. A release build uses the full bounds, and a debug build uses bounds
-/// that take only seconds.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Bounds {
-    Quick,
-    Full,
-}
+/// What the checker requires of a model, and of its states and steps.
+trait Searchable: Model<State: Part + Hash, Action: Part> + Clone + Send + Sync + 'static {}
+impl<M: Model<State: Part + Hash, Action: Part> + Clone + Send + Sync + 'static> Searchable for M {}
 
-const BOUNDS: Bounds = if cfg!(debug_assertions) {
-    Bounds::Quick
-} else {
-    Bounds::Full
-};
+trait Part: Clone + Debug + PartialEq + Send + Sync + 'static {}
+impl<T: Clone + Debug + PartialEq + Send + Sync + 'static> Part for T {}
 
-/// The maximum number of states that a debug build visits per model: about one second of work.
-const QUICK_STATES: usize = 2_000;
-/// The maximum number of steps that a debug build takes. The checker compares the number of states
-/// with its limit only now and then, so that limit alone would allow many times as much work.
-const QUICK_DEPTH: usize = 4;
-
-/// Returns the first `quick` cases in a debug build, and all cases in a release build.
-fn cases_for_this_build<T>(quick: usize, all: &[T]) -> &[T] {
-    match BOUNDS {
-        Bounds::Quick => &all[..quick],
-        Bounds::Full => all,
+/// Returns the first `small` cases in a debug build, and all cases in a release build. The search
+/// of a small case takes a few seconds at most.
+fn cases_for_this_build<T>(small: usize, all: &[T]) -> &[T] {
+    assert!(small > 0, "the test would check nothing in a debug build");
+    if cfg!(debug_assertions) {
+        &all[..small]
+    } else {
+        all
     }
 }
 
-/// The `limit` that lets [`assert_no_counterexample`] visit every reachable state.
+/// The `limit` that lets [`assert_safe`] visit every reachable state.
 const NO_STATE_LIMIT: usize = usize::MAX;
 
-/// Searches the model breadth-first, and asserts that no state violates a property named in
-/// `rules`. Visits at most `limit` states, or [`QUICK_STATES`] in a debug build.
-///
-/// If the search is exhaustive, it also asserts that every `sometimes` property is reached, because
-/// a model in which nothing happens would pass trivially.
-fn assert_no_counterexample<M>(name: &str, model: &M, rules: &[&'static str], limit: usize)
-where
-    M: Model + Clone + Debug + Send + Sync + 'static,
-    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
-    M::Action: Clone + Debug + PartialEq + Send + Sync,
-{
-    let (limit, depth) = match BOUNDS {
-        Bounds::Quick => (QUICK_STATES, QUICK_DEPTH),
-        Bounds::Full => (limit, usize::MAX),
-    };
-    // The checker stops early once it has found an example or a counterexample for every property.
-    // That cannot happen here, because at least one property always holds.
-    let checker = model.clone().checker().threads(2).target_max_depth(depth);
-    let checker = checker.target_state_count(limit).spawn_bfs().join();
-    let is_exhausted = BOUNDS == Bounds::Full && checker.state_count() < limit;
-    for property in model.properties() {
-        let found = checker.discovery(property.name).map(Path::into_actions);
-        let is_good = if property.expectation.discovery_is_failure() {
-            found.is_none() || !rules.contains(&property.name)
-        } else {
-            found.is_some() || !is_exhausted
+/// Asserts that none of `properties` has a counterexample in `scenario` under the `shipped` rule,
+/// and that one of them has a counterexample under each of the `wrong` rules. Each search is
+/// breadth-first, and stops after `limit` transitions.
+fn assert_safe<M: Searchable, R: Copy + Debug>(
+    name: &str,
+    scenario: impl Fn(R) -> M,
+    shipped: R,
+    wrong: &[R],
+    properties: &[&'static str],
+    limit: usize,
+) {
+    assert!(!wrong.is_empty(), "{name}: the search has no control");
+    for rule in wrong {
+        let checker = search(scenario(*rule), properties, limit);
+        let states = checker.unique_state_count();
+        let Some(found) = counterexample(&checker, properties) else {
+            panic!("{name}: {rule:?} has no counterexample in {states} states");
         };
+        println!("{name}: under {rule:?}, {found}");
+    }
+    assert_no_counterexample(name, scenario(shipped), properties, limit);
+}
+
+/// Asserts that [votes return](liveness) from every reachable state of the model.
+fn assert_votes_return<M: Searchable>(name: &str, model: M) {
+    let name = format!("{name}, liveness");
+    assert_no_counterexample(&name, model, &[liveness::VOTES_RETURN], NO_STATE_LIMIT);
+}
+
+/// Asserts that none of `properties` has a counterexample. If the search is complete, it also
+/// asserts that every `sometimes` property is reached, because a model in which nothing happens
+/// would pass trivially.
+fn assert_no_counterexample<M: Searchable>(
+    name: &str,
+    model: M,
+    properties: &[&'static str],
+    limit: usize,
+) {
+    let checker = search(model, properties, limit);
+    if let Some(found) = counterexample(&checker, properties) {
+        panic!("{name}: {found}");
+    }
+    let is_complete = checker.state_count() < limit;
+    for property in checker.model().properties() {
+        let is_required = is_complete && !property.expectation.discovery_is_failure();
         assert!(
-            is_good,
-            "{name}: \"{}\" in {model:?}: {found:?}",
+            !is_required || checker.discovery(property.name).is_some(),
+            "{name}: \"{}\" never happens",
             property.name
         );
     }
     let states = checker.unique_state_count();
-    let all = if is_exhausted { "all" } else { "the first" };
-    println!("{name}: no counter-example in {all} {states} states");
+    let all = if is_complete { "all" } else { "the first" };
+    println!("{name}: no counterexample in {all} {states} states");
 }
 
-/// Asserts that the model has no state from which [votes do not return](liveness).
-fn assert_votes_return<M>(name: &str, model: &M)
-where
-    M: Model + Clone + Debug + Send + Sync + 'static,
-    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
-    M::Action: Clone + Debug + PartialEq + Send + Sync,
-{
-    // The check of one state takes as long as hundreds of steps of the search.
-    let depth = match BOUNDS {
-        Bounds::Quick => 3,
-        Bounds::Full => usize::MAX,
-    };
-    let checker = model.clone().checker().threads(2).target_max_depth(depth);
-    let checker = checker.spawn_bfs().join();
-    let found = (checker.discovery(liveness::VOTES_RETURN)).map(Path::into_actions);
-    assert!(found.is_none(), "{name}: no votes after {found:?}");
-    let states = checker.unique_state_count();
-    println!("{name}: votes return from {states} states");
+/// Searches until one of `properties` is violated, or for `limit` transitions.
+fn search<M: Searchable>(
+    model: M,
+    properties: &[&'static str],
+    limit: usize,
+) -> impl Checker<M> + use<M> {
+    let any = HasDiscoveries::AnyOf(properties.iter().copied().collect());
+    let checker = model.checker().threads(2).finish_when(any);
+    checker.target_state_count(limit).spawn_bfs().join()
+}
+
+/// Describes the steps that violate one of `properties`, if the search has found any.
+fn counterexample<M: Searchable>(
+    checker: &impl Checker<M>,
+    properties: &[&'static str],
+) -> Option<String> {
+    properties.iter().find_map(|property| {
+        let steps = checker.discovery(property)?.into_actions();
+        Some(format!("\"{property}\" is broken by {steps:?}"))
+    })
 }
 
 /// Resets the version numbers in a record. Only the detection of rollbacks needs them. A model
@@ -122,22 +132,14 @@ fn reset_versions(record: &mut NodeRecord) {
         .for_each(|peer| peer.version.sequence = 0);
 }
 
-/// Asserts that each property named in `rules` has a counterexample, and prints the shortest.
-fn assert_finds_counterexample<M>(name: &str, model: M, rules: &[&'static str])
-where
-    M: Model + Send + Sync + 'static,
-    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
-    M::Action: Clone + Debug + PartialEq + Send + Sync,
-{
-    let wanted = HasDiscoveries::AllOf(rules.iter().copied().collect());
-    let checker = model.checker().finish_when(wanted).spawn_bfs().join();
-    let states = checker.unique_state_count();
-    for rule in rules {
-        let steps = checker.discovery(rule).map(Path::into_actions);
-        assert!(
-            steps.is_some(),
-            "{name}: \"{rule}\" holds in {states} states"
-        );
-        println!("{name}: \"{rule}\" broken by {steps:?}");
+/// Asserts that each of `properties` has a counterexample, and prints it.
+fn assert_finds_counterexample<M: Searchable>(name: &str, model: &M, properties: &[&'static str]) {
+    for property in properties {
+        let checker = search(model.clone(), &[property], NO_STATE_LIMIT);
+        let states = checker.unique_state_count();
+        let Some(found) = counterexample(&checker, &[property]) else {
+            panic!("{name}: \"{property}\" holds in {states} states");
+        };
+        println!("{name}: {found}");
     }
 }

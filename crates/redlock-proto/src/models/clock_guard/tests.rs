@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::{
-    NO_STATE_LIMIT, assert_finds_counterexample, assert_no_counterexample, assert_votes_return,
-    cases_for_this_build,
-};
+use super::super::{NO_STATE_LIMIT, assert_safe, assert_votes_return, cases_for_this_build};
 use super::{Arrival, ClientSpec, ClockGuardModel, ONE_HOLDER, Rule, Step};
 
 /// The clock of node 1 jumps ahead by `by` seconds. The first client holds the lock on nodes 0 and
@@ -92,60 +89,64 @@ fn two_connections(rule: Rule) -> ClockGuardModel {
     }
 }
 
-type Scenario = (&'static str, fn(Rule) -> ClockGuardModel);
+/// A name, the model, and the wrong rules that must allow two holders in it.
+type Scenario = (&'static str, fn(Rule) -> ClockGuardModel, &'static [Rule]);
 
 const SCENARIOS: [Scenario; 7] = [
-    ("clocks, one steps while all race", jump_with_fast_clocks),
-    ("clocks, one steps before a client comes", one_late_client),
+    (
+        "clocks, one steps while all race",
+        jump_with_fast_clocks,
+        &[Rule::NoGuard, Rule::GrantNotDelayed],
+    ),
+    (
+        "clocks, one steps before a client comes",
+        one_late_client,
+        &[Rule::RecordedOffsetsIgnored],
+    ),
     (
         "clocks, one steps as another client observes",
         late_client_after_observed_jump,
+        &[Rule::OffsetsWrittenAfterJump],
     ),
-    ("clocks, two connections", two_connections),
-    ("clocks, two step in turn", two_clocks_jump),
+    ("clocks, two connections", two_connections, &[Rule::NoGuard]),
+    (
+        "clocks, two step in turn",
+        two_clocks_jump,
+        &[Rule::ClockNotReadOnGrant],
+    ),
     (
         "clocks, a longer lease of another client",
         holder_with_longer_ttl,
+        &[Rule::OwnTtlOnly],
     ),
     (
         "clocks, two clients come one after the other",
         two_late_clients,
+        &[Rule::RecordedOffsetsIgnored],
     ),
 ];
 
 #[test]
 fn no_two_leases_overlap_whatever_the_clocks_of_a_minority_do() {
-    for (name, model) in cases_for_this_build(3, &SCENARIOS) {
-        assert_no_counterexample(name, &model(Rule::Shipped), &[ONE_HOLDER], NO_STATE_LIMIT);
+    for (name, model, wrong) in cases_for_this_build(2, &SCENARIOS) {
+        assert_safe(
+            name,
+            model,
+            Rule::Shipped,
+            wrong,
+            &[ONE_HOLDER],
+            NO_STATE_LIMIT,
+        );
     }
 }
 
 #[test]
 fn nodes_eventually_vote_again_whatever_the_clocks_of_a_minority_do() {
-    for (name, model) in cases_for_this_build(1, &SCENARIOS) {
+    for (name, model, _) in cases_for_this_build(2, &SCENARIOS) {
         let model = ClockGuardModel {
             checks_liveness: true,
             ..model(Rule::Shipped)
         };
-        assert_votes_return(name, &model);
-    }
-}
-
-#[test]
-fn omitting_any_clock_guard_rule_allows_two_holders() {
-    let models = [
-        jump_with_fast_clocks(Rule::NoGuard),
-        two_clocks_jump(Rule::ClockNotReadOnGrant),
-        one_late_client(Rule::RecordedOffsetsIgnored),
-        holder_with_longer_ttl(Rule::OwnTtlOnly),
-        jump_with_fast_clocks(Rule::GrantNotDelayed),
-        late_client_after_observed_jump(Rule::OffsetsWrittenAfterJump),
-    ];
-    for model in cases_for_this_build(3, &models) {
-        assert_finds_counterexample(
-            &format!("clocks, {:?}", model.rule),
-            model.clone(),
-            &[ONE_HOLDER],
-        );
+        assert_votes_return(name, model);
     }
 }

@@ -47,7 +47,7 @@ struct FencingModel {
     initial_scores: Vec<[u8; NODES]>,
     /// How many times nodes may lose their data, in total.
     losses: u8,
-    /// How many second rounds (retries with a higher fencing token) an attempt may run.
+    /// How many second rounds (retries with a higher fencing token) an attempt may run; at least 1.
     rounds: usize,
     interleaving: Interleaving,
     removal: ScoreRemoval,
