@@ -5,7 +5,9 @@ use std::time::Duration;
 use redlock_quorum::testing::{Clients, ClockStep, Link, Linked, LocalCluster, Reply};
 use redlock_quorum::{Guard, QuarantineCause, Redlock, RedlockBuilder};
 
-use crate::support::{SLACK, all_up, eventually, now, plant, quarantine, run, try_lock, value};
+use crate::support::{
+    SLACK, all_up, eventually, key_set, now, plant, quarantine, run, try_lock, value,
+};
 
 const KEY: &str = "job";
 /// Longer than what happens while a lock is held.
@@ -170,6 +172,36 @@ async fn a_jump_of_all_clocks_invalidates_the_lease_before_another_client_acquir
             "its client has read the clocks, too; without node {down:?}"
         );
     }
+}
+
+/// A gap that `docs/safety.md` lists. A running client takes equal jumps of a quorum of clocks for
+/// a stop of its own clock, and waits only until connected holders have noticed them. A holder that
+/// is cut off notices nothing, and neither does the owner of a token lock, as with `redlock serve`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_client_gets_a_held_lock_after_equal_jumps_if_the_holder_reads_no_clock() {
+    let linked = Linked::new(nodes(3), 1).unwrap();
+    let cluster = linked.nodes();
+    let running = client(cluster).await;
+    let holder = builder(cluster).nodes(linked.urls(0));
+    let holder = holder.connect().await.unwrap();
+    all_up(&running).await;
+    let began = now();
+    let guard = holder.lock(KEY).await.unwrap();
+    let token_lock = running.token_lock("import").unwrap();
+    token_lock.take("first", TTL).await.unwrap();
+    for node in 0..3 {
+        key_set(cluster, node, KEY).await;
+        key_set(cluster, node, "import").await;
+    }
+    (0..3).for_each(|node| linked.set_link(Clients::All, node, Link::Cut));
+    std::thread::scope(|scope| {
+        for node in 0..3 {
+            scope.spawn(move || cluster.step_clock(node, STEP).unwrap());
+        }
+    });
+    assert!(soon_gets_the_lock(&running).await && guard.is_valid());
+    token_lock.take("second", TTL).await.unwrap();
+    assert!(began.elapsed() < TTL, "the first token lock has expired");
 }
 
 /// The example that is usually held against Redlock: the first client has three of five nodes and
