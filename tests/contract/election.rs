@@ -161,18 +161,6 @@ async fn watchers_see_the_terms_in_order() {
     let redlock = client(&cluster).await;
     let mut patient = election(&client(&cluster).await).watch();
     assert_eq!(changed(&mut patient).await, None, "nobody leads yet");
-    // Another watcher is slower than the changes, and may skip some.
-    let mut watch = election(&redlock).watch();
-    let watching = tokio::spawn(async move {
-        let mut terms = Vec::new();
-        loop {
-            match changed(&mut watch).await {
-                Some(leader) if leader.value() == "last" => return terms,
-                Some(leader) => terms.push(leader.term().get()),
-                None => {}
-            }
-        }
-    });
     for value in ["a", "b", "c", "d"] {
         let leadership = election(&redlock).value(value).campaign().await.unwrap();
         let leader = changed(&mut patient).await.expect("somebody leads");
@@ -180,12 +168,35 @@ async fn watchers_see_the_terms_in_order() {
         give_back(leadership).await;
         assert_eq!(changed(&mut patient).await, None);
     }
-    for _ in 0..200 {
-        give_back(election(&redlock).campaign().await.unwrap()).await;
+}
+
+/// The watcher is slower than the changes, so it skips terms. Every fiftieth leader stays until the
+/// watcher has seen it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_watcher_sees_growing_terms_and_every_leader_that_stays() {
+    let cluster = servers(3);
+    let redlock = client(&cluster).await;
+    let mut watch = election(&redlock).watch();
+    let (report, mut reported) = tokio::sync::mpsc::unbounded_channel();
+    let watching = tokio::spawn(async move {
+        loop {
+            if let Some(leader) = changed(&mut watch).await {
+                report.send(leader.term()).unwrap();
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
+    let mut seen = Vec::new();
+    for round in 1..=200 {
+        let leadership = election(&redlock).campaign().await.unwrap();
+        while round % 50 == 0 && seen.last() != Some(&leadership.term()) {
+            let term = timeout(LONG, reported.recv()).await;
+            seen.push(term.expect("it sees the leader").unwrap());
+        }
+        give_back(leadership).await;
     }
-    let _last = election(&redlock).value("last").campaign().await.unwrap();
-    let terms = timeout(LONG, watching).await.expect("it sees the last");
-    assert!(terms.unwrap().is_sorted_by(|one, next| one < next));
+    watching.abort();
+    assert!(seen.is_sorted_by(|one, next| one < next), "{seen:?}");
 }
 
 /// The bug: a client of both lists said that nobody led, and `redlock break` then let a second leader in.

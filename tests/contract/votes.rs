@@ -219,6 +219,7 @@ async fn waiters_send_no_attempts_while_a_majority_is_in_quarantine() {
     let cluster = servers(3);
     let redlock = leases_of(TTL).nodes(cluster.urls()).max_wait(LONG);
     let redlock = redlock.connect().await.unwrap();
+    let began = now();
     for node in [0, 1] {
         cluster.restart(node, Data::Lost).unwrap();
         node_down(&redlock, node).await;
@@ -230,10 +231,11 @@ async fn waiters_send_no_attempts_while_a_majority_is_in_quarantine() {
         .collect();
     tokio::time::sleep(TTL / 2).await;
     let sent = calls(&cluster, 2, "set") - before;
-    if redlock.has_quorum() {
-        println!("SKIPPED the count of attempts: this machine stalled until the quarantine ended");
-    } else {
+    // The quarantine lasts at least a second longer.
+    if began.elapsed() < TTL + Duration::from_secs(1) {
         assert_eq!(sent, 0, "nothing is sent for what cannot be won");
+    } else {
+        println!("SKIPPED the count of attempts: this machine stalled until the quarantine ended");
     }
     for waiter in waiting {
         waiter.await.unwrap();

@@ -29,11 +29,8 @@ fn run_with(test: &str, directory: &Path, variables: &str) {
         .env(MARK, "")
         .envs(variables);
     let output = command.output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stdout)
-    );
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.contains("ok. 1 passed"), "{stdout}");
 }
 
 /// Checks the effective value of each variable. Secrets are not shown, and lists of nodes are written

@@ -60,14 +60,24 @@ fn an_evicting_server_is_refused_until_eviction_is_allowed_or_turned_off() {
 fn on_a_cluster_a_migrating_client_needs_both_the_old_and_the_new_lock() {
     let cluster = LocalCluster::builder().nodes(1);
     let scene = Scene::of(cluster.cluster_mode(ClusterMode::Alone));
+    // An instance between the two deploys takes our lock, and then the old one with its old code.
+    let port = scene.cluster.port(0);
+    let old_lock = format!(
+        "$(command -v redis-cli || command -v valkey-cli) -p {port} SET job both NX PX 60000"
+    );
+    let work = "touch working; until [ -e go ]; do sleep 0.02; done";
+    let with_both = format!("[ \"$({old_lock})\" = OK ] || exit 3; {work}");
+    let migrating = || scene.script("run --no-wait job", &with_both);
+
+    // Our lock alone does not wait for an old client. The second lock does.
     assert!(old_client_locks(&scene));
-    // Our lock alone does not wait for the old client. The second lock does.
-    let both = scene.holder("run job", "ready");
-    assert!(!old_client_locks(&scene));
+    scene.run("run --no-wait job -- true").ends(0);
+    migrating().finish().ends(3);
     scene.delete("job", &[0]);
-    assert!(old_client_locks(&scene));
 
     // With both locks, the instance excludes those of the previous and of the next deploy.
+    let both = migrating();
+    scene.appears("working");
     assert!(!old_client_locks(&scene));
     scene.run("run --no-wait job -- true").ends(75);
     scene.create("go");

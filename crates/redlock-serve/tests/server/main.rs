@@ -756,8 +756,18 @@ fn a_server_with_a_certificate_answers_ping_over_tls() {
     assert_eq!(reply, Reply::Status("PONG".to_owned()));
 }
 
+/// Runs in a process of its own, because the recorder would also count the commands of other tests.
 #[test]
 fn prometheus_metrics_count_served_commands() {
+    const IS_CHILD: &str = "REDLOCK_TEST_METRICS_ALONE";
+    if std::env::var_os(IS_CHILD).is_none() {
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", "prometheus_metrics_count_served_commands"]);
+        let output = child.env(IS_CHILD, "1").output().unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(stdout.contains("ok. 1 passed"), "{stdout}");
+        return;
+    }
     let page = Page::install().unwrap();
     let scene = Scene::new();
     let listening = TcpListener::bind("127.0.0.1:0");
@@ -765,18 +775,21 @@ fn prometheus_metrics_count_served_commands() {
     let port = listener.local_addr().unwrap().port();
     scene.runtime.spawn(page.serve(listener));
     let conversation = "
-        a: SET metered a NX PX 5000 => +OK
-        a: SET metered a NX PX 5000 => nil";
+        a: SET metered a NX PX 20000 => +OK
+        a: SET metered a NX PX 20000 => nil
+        a: SET metered b NX PX 20000 => nil";
     play(&mut [scene.client()], conversation);
     let mut prometheus = Client::connect(port);
     let request = b"GET /metrics HTTP/1.1\r\nHost: here\r\n\r\n";
     prometheus.0.get_mut().write_all(request).unwrap();
     let answer = prometheus.rest();
-    for part in [
+    for line in [
         "HTTP/1.1 200 OK",
-        r#"redlock_serve_commands_total{command="set",outcome="no"}"#,
-        "redlock_attempts_total",
+        r#"redlock_serve_commands_total{command="set",outcome="yes"} 1"#,
+        r#"redlock_serve_commands_total{command="set",outcome="no"} 2"#,
+        r#"redlock_serve_command_seconds_count{command="set",outcome="no"} 2"#,
+        r#"redlock_attempts_total{outcome="won"} 1"#,
     ] {
-        assert!(answer.contains(part), "{part}: {answer}");
+        assert!(answer.lines().any(|it| it == line), "{line}: {answer}");
     }
 }
