@@ -205,10 +205,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
+/// How long the demo waits for its local nodes. The default is too short for a busy machine.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Runs the demo: the service and its clients in one process.
 async fn run_demo(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
-    let redlock = Redlock::connect(cluster.urls()).await?;
+    let redlock = Redlock::builder()
+        .nodes(cluster.urls())
+        .node_timeout(NODE_TIMEOUT)
+        .connect_timeout(NODE_TIMEOUT)
+        .connect()
+        .await?;
     redlock.ready(STARTUP_TIMEOUT).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();

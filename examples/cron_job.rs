@@ -57,6 +57,9 @@ async fn make_report(tick: SystemTime, guard: &Guard) -> Result<()> {
     Ok(())
 }
 
+/// How long the demo waits for its local nodes. The default is too short for a busy machine.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Runs the demo: simulates four hosts for two nights.
 async fn run_demo() -> Result<()> {
     let cluster = LocalCluster::start(3)?;
@@ -70,7 +73,12 @@ async fn run_demo() -> Result<()> {
         let tick = UNIX_EPOCH + UNIX_EPOCH.elapsed()?;
         let mut hosts = JoinSet::new();
         for (host, late) in [("alpha", 0), ("beta", 10), ("gamma", 500), ("delta", 1500)] {
-            let redlock = Redlock::connect(cluster.urls()).await?;
+            let redlock = Redlock::builder()
+                .nodes(cluster.urls())
+                .node_timeout(NODE_TIMEOUT)
+                .connect_timeout(NODE_TIMEOUT)
+                .connect()
+                .await?;
             let late = Duration::from_millis(late);
             hosts.spawn(simulate_host(redlock, host, tick, late));
         }

@@ -128,6 +128,9 @@ async fn one_candidate(nodes: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+/// How long the demo waits for its local nodes. The default is too short for a busy machine.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Runs the demo: simulates three candidates, as if on three machines.
 async fn run_demo() -> Result<(), Box<dyn Error>> {
     let cluster = LocalCluster::start(3)?;
@@ -135,7 +138,12 @@ async fn run_demo() -> Result<(), Box<dyn Error>> {
     let (news, heard) = mpsc::unbounded_channel();
     let mut resigns = HashMap::new();
     for name in ["Anna", "Bert", "Carla"] {
-        let redlock = Redlock::connect(cluster.urls()).await?;
+        let redlock = Redlock::builder()
+            .nodes(cluster.urls())
+            .node_timeout(NODE_TIMEOUT)
+            .connect_timeout(NODE_TIMEOUT)
+            .connect()
+            .await?;
         let resign = Arc::new(Notify::new());
         resigns.insert(name, Arc::clone(&resign));
         let candidate = Candidate {

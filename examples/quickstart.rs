@@ -4,15 +4,23 @@
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
 
+/// How long the demo waits for its local nodes. The default is too short for a busy machine.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = LocalCluster::start(5)?;
-    let redlock = Redlock::connect(cluster.urls()).await?;
+    let redlock = Redlock::builder()
+        .nodes(cluster.urls())
+        .node_timeout(NODE_TIMEOUT)
+        .connect_timeout(NODE_TIMEOUT)
+        .connect()
+        .await?;
 
     let guard = redlock.lock("lock:invoice:42").await?;
     println!("held by {}, {:?} left", guard.token(), guard.remaining());

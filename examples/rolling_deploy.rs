@@ -29,6 +29,9 @@ const WORKERS: usize = 4;
 const WORK: Duration = Duration::from_millis(50);
 const ELECTION: &str = "lock:outbox";
 
+/// How long the demo waits for its local nodes. The default is too short for a busy machine.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Without arguments, runs the demo. With the URLs of nodes, runs one instance of the service.
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -42,7 +45,12 @@ async fn main() -> Result<()> {
 
 async fn serve(nodes: &[String]) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let redlock = Redlock::connect(nodes).await?;
+    let redlock = Redlock::builder()
+        .nodes(nodes)
+        .node_timeout(NODE_TIMEOUT)
+        .connect_timeout(NODE_TIMEOUT)
+        .connect()
+        .await?;
     println!("ready");
     let mut tasks = JoinSet::new();
     tasks.spawn(lead(redlock.clone()));
@@ -103,7 +111,8 @@ async fn work_under(guard: &Guard) {
 const STEP: Duration = Duration::from_secs(1);
 /// How long an instance may take to stop. A hung instance takes the whole drain timeout, or more.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const VACANCY_MAX: Duration = Duration::from_secs(1);
+/// Less than the two thirds of the TTL for which a lease lasts on if its leader does not resign.
+const VACANCY_MAX: Duration = Duration::from_secs(5);
 
 async fn run_demo() -> Result<()> {
     let cluster = LocalCluster::start(3)?;

@@ -22,6 +22,9 @@ const SYNCED: usize = 1;
 const BEHIND: usize = 2;
 const TRIES: u32 = 1000;
 
+/// How long the demo waits for its local nodes. The default is too short for a busy machine.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[tokio::main]
 async fn main() -> Result<()> {
     let nodes = LocalCluster::start(3)?;
@@ -62,7 +65,12 @@ async fn main() -> Result<()> {
     );
 
     // Try redlock-quorum first: the key of the plain `SET` would block it.
-    let redlock = Redlock::connect([nodes.url(BEHIND)]).await?;
+    let redlock = Redlock::builder()
+        .nodes([nodes.url(BEHIND)])
+        .node_timeout(NODE_TIMEOUT)
+        .connect_timeout(NODE_TIMEOUT)
+        .connect()
+        .await?;
     let ours = redlock
         .try_lock("lock:job")
         .ttl(Duration::from_secs(20))

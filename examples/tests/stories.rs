@@ -4,7 +4,7 @@
 
 use std::process::{Command, Output, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redlock_quorum::testing::LocalCluster;
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,10 +13,6 @@ use rustix::process::{Pid, Signal, kill_process};
 /// some 20 s. A story whose nodes never vote would not end by itself.
 const POLLS: u32 = 12_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// An example waits a quarter of a second for a node. If a check comes this late, the machine was
-/// paused, and the output may differ. The example is then run again, at most [`AGAIN_MAX`] times.
-const STOOD_STILL: Duration = Duration::from_millis(150);
-const AGAIN_MAX: u32 = 10;
 
 /// An example's program. `cargo test` builds the examples beside this test, unless only this test is
 /// selected.
@@ -31,20 +27,8 @@ fn example(name: &str) -> Command {
     Command::new(path)
 }
 
-/// Runs an example to its end, and again if the machine was paused meanwhile.
+/// Runs an example to its end. An example that does not end in time is killed, and the test fails.
 fn output(command: &mut Command) -> Output {
-    for _ in 0..AGAIN_MAX {
-        let (output, longest_pause) = run(command);
-        if longest_pause < STOOD_STILL {
-            return output;
-        }
-    }
-    run(command).0
-}
-
-/// Runs an example to its end, and measures the longest time between two polls of its status. An
-/// example that does not end in time is killed, and the test fails.
-fn run(command: &mut Command) -> (Output, Duration) {
     // The output fits into the pipe buffers.
     let mut child = command
         .stdin(Stdio::null())
@@ -52,23 +36,15 @@ fn run(command: &mut Command) -> (Output, Duration) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut longest_pause = Duration::ZERO;
     for _ in 0..POLLS {
-        let polled = now();
         if child.try_wait().unwrap().is_some() {
-            return (child.wait_with_output().unwrap(), longest_pause);
+            return child.wait_with_output().unwrap();
         }
         thread::sleep(POLL_INTERVAL);
-        longest_pause = longest_pause.max(polled.elapsed());
     }
     child.kill().unwrap();
     let output = child.wait_with_output().unwrap();
     panic!("it has no end: {}", String::from_utf8_lossy(&output.stdout));
-}
-
-#[expect(clippy::disallowed_methods, reason = "measures the machine")]
-fn now() -> Instant {
-    Instant::now()
 }
 
 /// Runs an example as in a fresh checkout, without `REDLOCK_NODES`, and returns its output, which has all these parts.
