@@ -1,4 +1,36 @@
-# Three durable lock nodes. Run `redlock nodes wait` before each rollout: see docs/nodes.md#kubernetes.
+# Three durable lock nodes. docs/kubernetes.md explains how to install, use and upgrade them.
+apiVersion: v1
+kind: ConfigMap
+metadata: { name: lock-client }
+data:
+  REDLOCK_NODES: redis://lock-0,redis://lock-1,redis://lock-2
+---
+# One Service for each pod gives the node an address that never changes.
+apiVersion: v1
+kind: Service
+metadata: { name: lock-0 }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: lock-0 }
+  ports: [{ port: 6379 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: lock-1 }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: lock-1 }
+  ports: [{ port: 6379 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: lock-2 }
+spec:
+  publishNotReadyAddresses: true
+  selector: { statefulset.kubernetes.io/pod-name: lock-2 }
+  ports: [{ port: 6379 }]
+---
+# The headless Service provides the names lock-0.lock to lock-2.lock, which follow the addresses of the pods.
 apiVersion: v1
 kind: Service
 metadata: { name: lock }
@@ -26,6 +58,8 @@ spec:
   template:
     metadata: { labels: { app: lock } }
     spec:
+      automountServiceAccountToken: false
+      securityContext: { runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999, seccompProfile: { type: RuntimeDefault } }
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -39,12 +73,23 @@ spec:
       containers:
         - name: redis
           image: redis:7-alpine
-          args: [redis-server, --dir, /data, --save, "", --appendonly, "yes", --appendfsync, always, --maxmemory-policy, noeviction, --protected-mode, "no"]
+          args: [redis-server, --dir, /data, --save, "", --appendonly, "yes", --appendfsync, always, --maxmemory-policy, noeviction, --protected-mode, "no", --include, "/users/*.conf"]
           ports: [{ containerPort: 6379 }]
-          lifecycle: { preStop: { exec: { command: [redis-cli, shutdown, save] } } }
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+          resources: { requests: { cpu: 100m, memory: 128Mi } }
+          env:
+            - name: REDISCLI_AUTH # for the readiness probe
+              valueFrom: { secretKeyRef: { name: lock-admin, key: password, optional: true } }
           # Paces a rollout: 30 s of DNS caching, 28 s of quarantine, and 12 s to restore keys.
           readinessProbe: { exec: { command: [redis-cli, -e, PING] }, initialDelaySeconds: 70 }
-          volumeMounts: [{ name: data, mountPath: /data }]
+          volumeMounts: [{ name: data, mountPath: /data }, { name: users, mountPath: /users }]
+      volumes:
+        # Without these Secrets, the nodes require no password.
+        - name: users
+          projected:
+            sources:
+              - secret: { name: lock-user, optional: true }
+              - secret: { name: lock-admin, optional: true }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 1Gi } } }

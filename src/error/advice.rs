@@ -291,8 +291,7 @@ impl NodeFailure {
             }
             Self::SeveralMasters => {
                 "Configure each master with its own address, in all clients. In Kubernetes, use \
-                 the address of a StatefulSet's pod (lock-0.lock), not that of a Service with \
-                 several pods."
+                 one Service for each pod, as docs/kubernetes.md does, not one with several pods."
             }
             Self::TooOld { .. } => {
                 "Upgrade the server. Azure Cache for Redis offers no version after 6.0, so on \

@@ -82,6 +82,13 @@ fn documented_password_rotation_accepts_both_passwords_and_then_only_the_new_one
     lock_with("NEW").quietly(0);
 }
 
+#[test]
+fn the_kubernetes_secret_has_the_documented_acl_rule() {
+    let rule = parts("\nuser locks ", "\n").next().unwrap();
+    let page = include_str!("../../../../docs/kubernetes.md").replace("\\\n", "");
+    assert!(page.contains(&format!("{}\"", rule.replace("PASSWORD", "$password"))));
+}
+
 /// The lines for redis.conf, and the arguments of the server in Kubernetes, as the names and values of
 /// settings.
 fn servers() -> [Vec<(&'static str, &'static str)>; 2] {
@@ -98,12 +105,13 @@ fn servers() -> [Vec<(&'static str, &'static str)>; 2] {
 
 #[test]
 fn documented_servers_are_durable_and_documented_commands_exist() {
-    for settings in servers() {
+    for mut settings in servers() {
         assert!(settings.len() >= 5, "{settings:?}");
         let mut builder = LocalCluster::builder().nodes(1);
         builder = builder.durability(Durability::Volatile);
-        // The directory is the cluster's own.
-        for (name, value) in settings.into_iter().filter(|(name, _)| *name != "dir") {
+        // The paths exist only in the container.
+        settings.retain(|(name, _)| !["dir", "include"].contains(name));
+        for (name, value) in settings {
             builder = builder.directive(name, value);
         }
         let node = json!({ "durable": true, "maxmemory_policy": "noeviction" });
