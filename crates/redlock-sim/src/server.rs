@@ -69,6 +69,12 @@ impl Server {
         }
     }
 
+    /// The number of commands that the server has run, including the calls from scripts.
+    #[must_use]
+    pub fn commands_run(&self) -> u64 {
+        self.state.commands_run
+    }
+
     /// Removes and returns the pending output of a connection.
     pub fn take_output(&mut self, id: ConnectionId) -> Vec<u8> {
         let connection = self.state.connections.get_mut(&id);

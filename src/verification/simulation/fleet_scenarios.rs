@@ -16,9 +16,9 @@ use crate::{Redlock, RedlockBuilder};
 
 const CLIENTS: usize = 100;
 pub(super) const NODES: usize = 3;
-/// The time that a server needs for each packet from a client. With it, connecting all clients
-/// takes longer than the connect timeout.
-const SERVICE_TIME: Duration = Duration::from_millis(3);
+/// The time that a server needs for each command. With it, connecting all clients takes longer than
+/// the connect timeout.
+const COMMAND_COST: Duration = Duration::from_millis(1);
 /// Every tenth client competes for the lock that was held before the restart.
 const RIVAL_EVERY: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ async fn many_clients_starting_after_all_nodes_restart_acquire_safely_and_in_tim
     let held = held.keep_alive(false).await.unwrap();
     for node in 0..NODES {
         fleet.restart_node(node);
-        fleet.network.servers()[node].set_processing_time(SERVICE_TIME);
+        fleet.network.servers()[node].set_command_cost(COMMAND_COST);
     }
     let restarted = fleet.time.now();
     let clients = join_all((1..CLIENTS).map(async |client| {

@@ -11,7 +11,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use redlock_sim::{ConnectionId, Data, Persistence, Server, Settings, WallTime};
 use tokio::io::ReadBuf;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{
+    UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel,
+};
 
 use super::clock::{MachineClock, TrueTime};
 use super::revived_key_oracle;
@@ -53,6 +55,9 @@ pub(super) struct RouteState {
 
 /// How long the servers have been running when the simulation starts.
 const INITIAL_UPTIME: Duration = Duration::from_secs(3600);
+
+/// How many bytes a server reads from one connection before it turns to the next, as Redis does.
+const READ_BYTES_MAX: usize = 16 * 1024;
 
 const TO_SERVER: usize = 0;
 const TO_CLIENT: usize = 1;
@@ -103,8 +108,10 @@ pub(super) struct SimServer {
     /// When the server last started without data. `None` if its clock was stepped forward since.
     wiped_at: Mutex<Option<Duration>>,
     is_running: Watched<bool>,
-    /// The processing time per packet, and the time until which the server is busy.
-    processing: Mutex<[Duration; 2]>,
+    /// The time that the server takes for each command, including the calls from scripts.
+    command_cost: Mutex<Duration>,
+    /// The server's only thread, which the connections get in turn.
+    thread: tokio::sync::Mutex<()>,
     outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Packet>>>,
 }
 
@@ -127,7 +134,8 @@ impl SimulatedNetwork {
                 clock_steps: Mutex::default(),
                 wiped_at: Mutex::default(),
                 is_running: Watched::new(true),
-                processing: Mutex::default(),
+                command_cost: Mutex::default(),
+                thread: tokio::sync::Mutex::default(),
                 outputs: Mutex::default(),
             })
         };
@@ -242,7 +250,9 @@ impl SimulatedNetwork {
         let (to_client, from_server) = unbounded_channel();
         let (to_server, from_client) = unbounded_channel();
         tokio::spawn(Arc::clone(self).forward_to_client(path, outputs, to_client));
-        tokio::spawn(Arc::clone(self).forward_to_server(path, server, id, from_client));
+        let (to_socket, socket) = unbounded_channel();
+        tokio::spawn(Arc::clone(self).forward_to_server(path, from_client, to_socket));
+        tokio::spawn(Arc::clone(self).serve(server, id, socket, to_server.downgrade()));
         Ok(ClientEndpoint {
             to_server,
             from_server,
@@ -256,9 +266,8 @@ impl SimulatedNetwork {
     async fn forward_to_server(
         self: Arc<Self>,
         path: Path,
-        server: Arc<SimServer>,
-        id: ConnectionId,
         mut packets: UnboundedReceiver<Packet>,
+        to_socket: UnboundedSender<Vec<u8>>,
     ) {
         let route = self.route(path);
         let mut last = Duration::ZERO;
@@ -266,14 +275,37 @@ impl SimulatedNetwork {
             last = last.max(sent + self.draw_delay(route));
             tokio::time::sleep_until(self.time.to_instant(last)).await;
             wait_until_open(route, TO_SERVER).await;
-            server.is_running.wait_for(|is_running| *is_running).await;
-            server.wait_for_processing().await;
             *self.delivered_packets.lock().unwrap() += 1;
-            if packets.sender_strong_count() == 0 {
-                let late = revived_key_oracle::tokens_in_acquire_requests(&bytes);
-                self.late_acquire_tokens.lock().unwrap().extend(late);
+            let _ = to_socket.send(bytes);
+        }
+    }
+
+    /// Lets the server read and execute the bytes that have arrived on one connection. `client`
+    /// shows whether the client still has that connection open.
+    async fn serve(
+        self: Arc<Self>,
+        server: Arc<SimServer>,
+        id: ConnectionId,
+        mut socket: UnboundedReceiver<Vec<u8>>,
+        client: WeakUnboundedSender<Packet>,
+    ) {
+        while let Some(mut unread) = socket.recv().await {
+            while !unread.is_empty() {
+                let _thread = server.thread.lock().await;
+                server.is_running.wait_for(|is_running| *is_running).await;
+                while let Ok(bytes) = socket.try_recv() {
+                    unread.extend(bytes);
+                }
+                let bytes: Vec<u8> = unread.drain(..unread.len().min(READ_BYTES_MAX)).collect();
+                if client.strong_count() == 0 {
+                    let late = revived_key_oracle::tokens_in_acquire_requests(&bytes);
+                    self.late_acquire_tokens.lock().unwrap().extend(late);
+                }
+                let busy = server.receive(id, &bytes);
+                if !busy.is_zero() {
+                    tokio::time::sleep(busy).await;
+                }
             }
-            server.receive(id, &bytes);
         }
         server.with(|server| server.disconnect(id));
         server.outputs.lock().unwrap().remove(&id);
@@ -308,21 +340,15 @@ async fn wait_until_open(route: &Route, direction: usize) {
 }
 
 impl SimServer {
-    /// Makes the server process packets one at a time from now on, and take `each` per packet.
-    pub(super) fn set_processing_time(&self, each: Duration) {
-        *self.processing.lock().unwrap() = [each, Duration::ZERO];
+    /// Limits the server's capacity: from now on it takes `cost` for each command.
+    pub(super) fn set_command_cost(&self, cost: Duration) {
+        *self.command_cost.lock().unwrap() = cost;
     }
 
-    async fn wait_for_processing(&self) {
-        let ends = {
-            let [each, busy_until] = &mut *self.processing.lock().unwrap();
-            if each.is_zero() {
-                return;
-            }
-            *busy_until = self.time.now().max(*busy_until) + *each;
-            *busy_until
-        };
-        tokio::time::sleep_until(self.time.to_instant(ends)).await;
+    /// Runs another application's command, which keeps the server busy for `lasts`.
+    pub(super) async fn run_slow_command(&self, lasts: Duration) {
+        let _thread = self.thread.lock().await;
+        tokio::time::sleep(lasts).await;
     }
 
     pub(super) fn crash(&self) {
@@ -443,14 +469,18 @@ impl SimServer {
     }
 
     /// Passes bytes to the server, and sends the resulting output to the connections it belongs to.
-    fn receive(&self, id: ConnectionId, bytes: &[u8]) {
-        let time = self.time.now();
+    /// Returns how long the commands take. The output leaves the server after that time.
+    fn receive(&self, id: ConnectionId, bytes: &[u8]) -> Duration {
         let mut server = self.server.lock().unwrap();
         if !server.is_up() {
-            return;
+            return Duration::ZERO;
         }
+        let before = server.commands_run();
         server.receive(id, bytes, self.wall_time());
-        trace_bytes(time, "->", &self.name, id, bytes);
+        trace_bytes(self.time.now(), "->", &self.name, id, bytes);
+        let commands = u32::try_from(server.commands_run() - before).unwrap();
+        let busy = *self.command_cost.lock().unwrap() * commands;
+        let time = self.time.now() + busy;
         let ready: Vec<_> = server.with_output().collect();
         let mut outputs = self.outputs.lock().unwrap();
         for id in ready {
@@ -462,6 +492,7 @@ impl SimServer {
                 outputs.remove(&id);
             }
         }
+        busy
     }
 }
 

@@ -114,6 +114,7 @@ pub(crate) fn run_command(
     call: &CommandCall<'_>,
     sender: CommandSource,
 ) -> Reply {
+    state.commands_run += 1;
     let name = call.lowercase_argument(0);
     let Some(command) = find_command(&name) else {
         return not_simulated(&name);
