@@ -538,8 +538,7 @@ impl LeaseInner {
             handle_acquire_reply(&mut self.state, node, &reply, now);
         }
         if self.late_replies.is_empty() || LATE_REPLY_TIMEOUT <= self.state.sent_at().until(now) {
-            // Replace the vector, because `clear` would keep its allocation.
-            self.late_replies = Vec::new();
+            self.abandon_late_replies();
         }
     }
 
@@ -547,6 +546,12 @@ impl LeaseInner {
     /// replies to the others.
     fn withdraw_unsent_acquires(&mut self, tracker: &EligibilityTracker, now: Moment) {
         self.handle_late_replies(tracker, now);
+        self.abandon_late_replies();
+    }
+
+    /// Stops waiting for the late replies, and frees their memory. A node that has never been sent
+    /// its command needs no release.
+    fn abandon_late_replies(&mut self) {
         for (node, acquiring) in std::mem::take(&mut self.late_replies) {
             if acquiring.reply.withdraw() {
                 self.state.handle_withdrawn(node);
