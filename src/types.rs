@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 
 pub use credentials::Login;
 pub(crate) use log_muting::{is_thread_muted, log, mute_thread};
+pub(crate) use redlock_proto::SilenceTimeouts;
 pub(crate) use redlock_proto::types::*;
 pub use redlock_proto::types::{Persistence, QuarantineCause};
 pub(crate) use watched::Watched;

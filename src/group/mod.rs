@@ -26,8 +26,8 @@ use crate::node::{
     PendingReply,
 };
 use crate::protocol::{
-    ANNOUNCED_TTL_MAX, EligibilitySettings, NodeSet, RestartGuard, RoundFailure, Snapshot, Vote,
-    VoteRefusal,
+    ANNOUNCED_TTL_MAX, EligibilitySettings, NodeSet, RestartGuard, RoundFailure, SilenceTimeouts,
+    Snapshot, Vote, VoteRefusal,
 };
 use crate::types::sync::spawn_on;
 use crate::types::{Claim, Env, Moment, NodeId, Ttl};
@@ -40,11 +40,6 @@ pub(crate) use pending_acquire::PendingAcquire;
 
 /// The live connection to each node, or the reason why there is none, in configuration order.
 pub(crate) type Links = Vec<Result<Arc<Link>, NodeFailure>>;
-
-/// The stall timeout, as a multiple of the node timeout. A connection without a reply for that long
-/// is closed and reopened. The factor is above one because another client's slow command can delay
-/// the replies of a healthy node.
-pub(crate) const STALL_AFTER_NODE_TIMEOUTS: u32 = 4;
 
 /// The initial backoff of [`NodeGroup::sleep_before_retry`], which doubles with each attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -62,6 +57,7 @@ pub(crate) struct NodeGroup {
     /// The runtime of the nodes' tasks. The renewer runs here too, because a lock may be acquired
     /// on another runtime that ends before the lease does.
     pub(crate) runtime: Handle,
+    pub(crate) silence_timeouts: SilenceTimeouts,
     is_startup_done: AtomicBool,
     nodes: Vec<Node>,
 }
@@ -139,6 +135,7 @@ impl NodeGroup {
         );
         let tracker = Arc::new(tracker);
         let notifications = Arc::new(notifications);
+        let silence_timeouts = SilenceTimeouts::new(values.node_timeout, settings.ttl);
         let nodes = settings.nodes.iter().enumerate().map(|(i, url)| {
             Node::start(NodeContext {
                 name: Arc::clone(&url.name),
@@ -154,7 +151,7 @@ impl NodeGroup {
                 notifications: Arc::clone(&notifications),
                 grace: values.node_timeout,
                 connect_timeout: values.connect_timeout,
-                stall_timeout: values.node_timeout * STALL_AFTER_NODE_TIMEOUTS,
+                silence_timeouts,
                 // Garbage-collect old fencing tokens even if this client does not use fencing,
                 // because the clients that wrote them may be gone.
                 fence_gc: (!values.is_read_only)
@@ -175,6 +172,7 @@ impl NodeGroup {
             counters: counts,
             notifications,
             runtime: Handle::current(),
+            silence_timeouts,
             is_startup_done: AtomicBool::new(false),
             nodes,
         }
@@ -424,7 +422,7 @@ impl NodeGroup {
         nodes: NodeSet,
         command: &Command<R>,
     ) -> Fanout<PendingReply<R>> {
-        self.fan_out(nodes, |_, link| link.mux.send(command.clone()))
+        self.fan_out(nodes, Node::link, |_, link| link.mux.send(command.clone()))
     }
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
@@ -436,7 +434,7 @@ impl NodeGroup {
         sent_at: Moment,
         handle: H,
     ) -> Fanout<impl Future<Output = Reply<KeyReply>> + Unpin + use<H>> {
-        self.fan_out(nodes, |node, link| {
+        self.fan_out(nodes, Node::open_link, |node, link| {
             let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
             link.mux.send(command.clone()).map(move |reply| {
@@ -447,17 +445,18 @@ impl NodeGroup {
         })
     }
 
-    /// Starts a round by calling `send` for each of the given nodes that is connected. The vote of
-    /// a disconnected node is unknown.
+    /// Starts a round by calling `send` for each of the given nodes that has a connection, according
+    /// to `link_to`. The vote of any other node is unknown.
     pub(crate) fn fan_out<A: AsVote, F: Future<Output = Reply<A>> + Unpin>(
         &self,
         nodes: NodeSet,
+        link_to: impl Fn(&Node) -> Result<Arc<Link>, NodeFailure>,
         send: impl Fn(NodeId, Arc<Link>) -> F,
     ) -> Fanout<F> {
         let mut fanout = Fanout::new(self.settings.quorum);
         fanout.targets = nodes;
         for node in nodes.iter() {
-            match self.node(node).link() {
+            match link_to(self.node(node)) {
                 Ok(link) => fanout.pending.push((node, send(node, link))),
                 Err(failure) => fanout.votes[node.0] = NodeVote::Unknown(failure),
             }

@@ -72,7 +72,7 @@ fn last_known_vote(
     }
     let last_failure = coordinator.renewal_failures.lock()[node.0].clone();
     let failure = match (
-        coordinator.nodes.node(node).link(),
+        coordinator.nodes.node(node).open_link(),
         state.unanswered_since(node),
         last_failure,
     ) {

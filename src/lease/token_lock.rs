@@ -8,7 +8,6 @@ use super::loss_errors::{already_ended_error, extend_error};
 use super::release::{send_releases, unconfirmed_error};
 use crate::config::LeaseTerms;
 use crate::error::{ExtendError, ReleaseError, Released};
-use crate::group::STALL_AFTER_NODE_TIMEOUTS;
 use crate::node::{Command, KeyReply, Release, delete_by_value};
 use crate::protocol::{Decision, Round, SetStatus};
 use crate::types::{Claim, KeySet, LockValue, Token, Ttl};
@@ -144,7 +143,7 @@ impl TokenKeys<'_> {
     /// Returns the timeout for a release. It is generous because the caller cannot usefully retry:
     /// a second release would find nothing to remove.
     fn release_timeout(&self) -> Duration {
-        self.coordinator.nodes.settings.node_timeout() * STALL_AFTER_NODE_TIMEOUTS
+        self.coordinator.nodes.silence_timeouts.silent
     }
 }
 

@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::error::LockError;
-use crate::group::{NodeGroup, STALL_AFTER_NODE_TIMEOUTS};
+use crate::group::NodeGroup;
 use crate::node::{Link, Listener, leave_queue, notify_behind, notify_next, set_intent};
 use crate::protocol::{
-    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, Snapshot, WaitQueues, nodes_to_notify,
-    rendezvous_hash,
+    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, RoundReport, Snapshot, WaitQueues,
+    nodes_to_notify, rendezvous_hash,
 };
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
@@ -221,10 +221,9 @@ impl Queues {
     }
 
     /// Stops using `node` as a queue node for a while, because a registration on it failed or timed
-    /// out. The period is long enough for the connection of a hung node to be closed.
+    /// out. The period is long enough for a hung node to count as silent.
     fn avoid_as_queue_node(&self, node: NodeId) {
-        let until =
-            self.nodes.now() + self.nodes.settings.node_timeout() * STALL_AFTER_NODE_TIMEOUTS * 2;
+        let until = self.nodes.now() + self.nodes.silence_timeouts.silent * 2;
         self.avoided_until[node.0].store(until.as_nanos(), Ordering::Relaxed);
     }
 }

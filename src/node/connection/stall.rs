@@ -6,13 +6,14 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures::future::FutureExt as _;
 use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep};
 
-/// The stall timeout is split into this many intervals, so that a pause of our own process does not
+use crate::types::SilenceTimeouts;
+
+/// The silence timeout is split into this many intervals, so that a pause of our own process does not
 /// look like a stall. Replies may arrive and stay unread during such a pause. A pause of any length
 /// uses up only one interval. The remaining intervals leave time to read the replies.
 const INTERVALS_PER_TIMEOUT: u32 = 4;
@@ -42,19 +43,28 @@ impl StallDetector {
         self.intervals = 0;
     }
 
-    /// Returns `Ready` once a write has been followed by no read for `limit`. Must always be polled
-    /// by the same task.
-    pub(crate) fn poll_stalled(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
+    /// Whether the last poll has found that the silence timeout has passed.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.intervals > INTERVALS_PER_TIMEOUT
+    }
+
+    /// Returns `Ready` once a write has been followed by no read for the stall timeout. Must always
+    /// be polled by the same task.
+    pub(crate) fn poll_stalled(
+        &mut self,
+        timeouts: SilenceTimeouts,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
         while self.awaits_reply && self.timer.as_ref().is_none_or(|timer| timer.is_elapsed()) {
-            if self.intervals == INTERVALS_PER_TIMEOUT {
+            let interval = timeouts.silent / INTERVALS_PER_TIMEOUT;
+            let left = timeouts.stalled.saturating_sub(interval * self.intervals);
+            if left.is_zero() {
                 return Poll::Ready(());
             }
             self.intervals += 1;
             // The timer is polled only once, so this poll must register the waker even if the task
             // has exhausted tokio's cooperative scheduling budget.
-            let timer = self
-                .timer
-                .insert(Box::pin(sleep(limit / INTERVALS_PER_TIMEOUT)));
+            let timer = self.timer.insert(Box::pin(sleep(interval.min(left))));
             ready!(unconstrained(timer).poll_unpin(cx));
         }
         Poll::Pending

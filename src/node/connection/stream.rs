@@ -30,6 +30,7 @@ impl Stream for tokio::io::Empty {
 pub(crate) struct ConnectionStatus {
     abandoned: AtomicBool,
     heard: AtomicBool,
+    silent: AtomicBool,
     fault: OnceLock<NodeFailure>,
     distrusted: Notify,
 }
@@ -52,6 +53,16 @@ impl ConnectionStatus {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
+    /// Whether a reply has been due for the [silence timeout](crate::types::SilenceTimeouts).
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silent.load(Ordering::Relaxed)
+    }
+
+    /// Marks the connection as silent, until the next read.
+    pub(crate) fn mark_silent(&self) {
+        self.silent.store(true, Ordering::Relaxed);
+    }
+
     /// Returns why the stream broke, if the cause was a TLS error, a protocol violation, a stall,
     /// or a refusal by the server.
     ///
@@ -62,6 +73,7 @@ impl ConnectionStatus {
     }
 
     fn handle_read(&self, bytes: &[u8]) {
+        self.silent.store(false, Ordering::Relaxed);
         if !self.heard.swap(true, Ordering::Relaxed)
             && let Some(fault) = classify_errors::from_first_bytes(bytes)
         {

@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use redis::{ErrorKind, RedisResult};
 use tokio::io::AsyncWrite;
@@ -12,6 +11,7 @@ use super::{Batching, DeferredWake, LockedCalls, Shared};
 use crate::node::connection::{
     MonitoredStream, ReadBuffer, StallDetector, classify_errors, closed_connection_error,
 };
+use crate::types::SilenceTimeouts;
 
 /// Maximum number of read and write rounds in one poll before the driver yields. Without a limit, a
 /// peer that keeps sending would starve other tasks.
@@ -31,8 +31,8 @@ pub(crate) struct Driver<B: Batching> {
     stream: Option<MonitoredStream>,
     read_buffer: ReadBuffer,
     stall_detector: StallDetector,
-    /// A copy of the stall timeout in the shared state, taken at the last write.
-    stall_timeout: Option<Duration>,
+    /// A copy of the timeouts in the shared state, taken at the last write.
+    timeouts: Option<SilenceTimeouts>,
     /// Scratch buffer for the wake-ups that result from a read. Empty between polls.
     ready: Vec<DeferredWake<B>>,
     /// Scratch buffer for the calls of the next write. Empty between polls.
@@ -88,7 +88,7 @@ impl<B: Batching> Driver<B> {
             stream: Some(stream),
             read_buffer: ReadBuffer::default(),
             stall_detector: StallDetector::default(),
-            stall_timeout: None,
+            timeouts: None,
             ready: Vec::new(),
             calls: Vec::new(),
             written: 0,
@@ -117,14 +117,18 @@ impl<B: Batching> Driver<B> {
         Ok(())
     }
 
-    /// Abandons the connection if it has stalled.
+    /// Marks the connection if it is silent, and abandons it if it has stalled.
     fn check_stall(&mut self, stream: &MonitoredStream, cx: &mut Context<'_>) -> RedisResult<()> {
-        if let Some(limit) = self.stall_timeout
-            && self.stall_detector.poll_stalled(limit, cx).is_ready()
-        {
-            stream.handle_fault(classify_errors::from_stall(limit));
+        let Some(timeouts) = self.timeouts else {
+            return Ok(());
+        };
+        if self.stall_detector.poll_stalled(timeouts, cx).is_ready() {
+            stream.handle_fault(classify_errors::from_stall(timeouts.stalled));
             stream.status().abandon();
             return Err(closed_connection_error());
+        }
+        if self.stall_detector.is_silent() {
+            stream.status().mark_silent();
         }
         Ok(())
     }
@@ -203,7 +207,7 @@ impl<B: Batching> Driver<B> {
             return Poll::Pending;
         }
         state.waits_for_more = self.calls.len() > 1;
-        self.stall_timeout = state.stall_timeout;
+        self.timeouts = state.timeouts;
         if std::mem::take(&mut state.has_new_settings) {
             self.batching.apply_settings(state.settings);
         }

@@ -26,6 +26,7 @@ use std::time::Duration;
 use redis::{RedisError, RedisResult};
 
 use crate::node::connection::{ConnectionStatus, MonitoredStream, PendingCalls};
+use crate::types::SilenceTimeouts;
 use crate::types::sync::Mutex;
 use shutdown::DetachedStream;
 
@@ -54,8 +55,8 @@ struct State<B: Batching> {
     settings: B::Settings,
     /// Whether the driver has yet to apply `settings`, which it does before its next write.
     has_new_settings: bool,
-    /// The stall timeout, after which the connection is abandoned. `None` waits indefinitely.
-    stall_timeout: Option<Duration>,
+    /// How long the connection may be without a reply. `None` waits indefinitely.
+    timeouts: Option<SilenceTimeouts>,
     /// Whether the driver yields before its next write, so that runnable tasks can queue their
     /// commands first. Set after a write of several calls. Without yielding, a runtime with two
     /// threads hardly batches, because an idle thread runs the driver at once: with 64 tasks, a
@@ -95,7 +96,7 @@ impl<B: Batching> Multiplexer<B> {
             driver: None,
             settings: B::Settings::default(),
             has_new_settings: false,
-            stall_timeout: None,
+            timeouts: None,
             waits_for_more: false,
             ended: None,
             detached: None,
@@ -148,7 +149,16 @@ impl<B: Batching> Multiplexer<B> {
     /// Sets the stall timeout: from the next write on, the connection is abandoned if no reply
     /// arrives for this long.
     pub(super) fn set_stall_timeout(&self, stall_timeout: Duration) {
-        self.0.state.lock().stall_timeout = Some(stall_timeout);
+        self.set_silence_timeouts(SilenceTimeouts {
+            silent: stall_timeout,
+            stalled: stall_timeout,
+        });
+    }
+
+    /// Like [`set_stall_timeout`](Self::set_stall_timeout), but the connection is marked as silent
+    /// before it is abandoned.
+    pub(super) fn set_silence_timeouts(&self, timeouts: SilenceTimeouts) {
+        self.0.state.lock().timeouts = Some(timeouts);
     }
 
     /// Hints that this process is about to queue more commands. The driver then tries to send them

@@ -5,5 +5,6 @@ pub(crate) mod drift;
 pub(crate) mod fencing;
 pub(crate) mod leave;
 pub(crate) mod renewal;
+pub(crate) mod silence;
 pub(crate) mod state;
 pub mod wall_clock_check;
