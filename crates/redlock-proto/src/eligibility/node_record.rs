@@ -141,6 +141,8 @@ pub(crate) struct KnownPeer {
 pub(crate) struct Observation<'a> {
     /// The current time on the node's clock.
     pub(crate) now: u64,
+    /// See [`NodeView::backdated_by`](super::quarantine::NodeView::backdated_by).
+    pub(crate) backdated_by: Duration,
     /// Whether the server has no identity. `run_id` and `replication_id` are then placeholders,
     /// which only a new record gets.
     pub(crate) lacks_identity: bool,
@@ -563,7 +565,8 @@ pub(super) fn evict_lowest_ranked<K: Clone + Ord, V, R: Ord>(
 /// Whether the stored timestamp `last` is old enough to be refreshed. Not every observation writes,
 /// because each write costs one disk sync on a node with `appendfsync always`.
 pub(super) fn is_refresh_due(last: u64, observation: &Observation<'_>) -> bool {
-    observation.now - last >= saturating_micros(observation_interval(observation.max_ttl) / 2)
+    let age_max = observation_interval(observation.max_ttl) / 2 + observation.backdated_by;
+    observation.now - last >= saturating_micros(age_max)
 }
 
 #[cfg(test)]

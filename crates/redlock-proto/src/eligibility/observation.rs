@@ -27,6 +27,8 @@ pub(super) struct ClientInputs {
     pub(super) age: Duration,
     /// The offsets of the node's clock from its peers' clocks, by peer id.
     pub(super) clock_offsets: Vec<(String, ClockOffset)>,
+    /// See [`NodeView::backdated_by`].
+    pub(super) backdated_by: Duration,
     /// The id for a node that needs a new one.
     pub(super) random: u64,
 }
@@ -45,6 +47,7 @@ impl Snapshot {
             record: NodeRecord::after_observation(report.record.as_deref(), &observation).into(),
             persistence: report.identity.as_ref().map(|_| report.storage.persistence),
             reading: report.reading,
+            backdated_by: observation.backdated_by,
             uptime: report.uptime,
             is_up: true,
             is_excluded: observation.is_excluded,
@@ -69,6 +72,7 @@ impl Snapshot {
         let peers = self.peer_views(node).map(|view| &view.record);
         Observation {
             now: report.reading.clock,
+            backdated_by: client.backdated_by,
             lacks_identity: identity.is_none(),
             is_migrating: report.is_migrating(),
             run_id: if report.is_migrating() {

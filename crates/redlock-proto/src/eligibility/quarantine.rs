@@ -49,6 +49,9 @@ pub struct NodeView {
     pub persistence: Option<Persistence>,
     /// The reading of the node's clock taken during the observation.
     pub reading: ClockReading,
+    /// How much earlier than `reading` the observation counts. The record's announcements may be
+    /// older by this time, and the observation expires earlier by this time.
+    pub(crate) backdated_by: Duration,
     /// The server's uptime during the observation; `None` if the server does not report it.
     pub uptime: Option<Duration>,
     /// Whether the node is connected and can be observed.
@@ -152,7 +155,7 @@ impl RestartGuard {
             });
         let from = quarantine.map_or(Moment::default(), |quarantine| quarantine.until);
         let until = if refusal.is_none() && is_announced_to_all(node, known) {
-            own.reading.sent + observation_validity(observation_interval(self.max_ttl))
+            own.expiry(self.max_ttl)
         } else {
             Moment::default()
         };
@@ -169,6 +172,12 @@ impl NodeView {
     #[cfg(test)]
     pub(crate) fn record_mut(&mut self) -> &mut NodeRecord {
         Arc::make_mut(&mut self.record)
+    }
+
+    /// When the observation becomes stale, for a client with this `max_ttl`.
+    pub(crate) fn expiry(&self, max_ttl: Ttl) -> Moment {
+        let expiry = self.reading.sent + observation_validity(observation_interval(max_ttl));
+        expiry.saturating_sub(self.backdated_by)
     }
 
     /// Estimates the node's wall clock at `now`, in microseconds since 1970, by extrapolating the

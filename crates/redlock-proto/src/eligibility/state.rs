@@ -21,6 +21,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::clock_guard::ClockGuard;
 use super::clock_history::ClockReading;
@@ -122,7 +123,11 @@ impl EligibilityState {
             Phase::Probing { plan, .. } => Action::Probe(*plan),
             Phase::Idle => {
                 let max_ttl = self.snapshot.settings.restart_guard.max_ttl;
-                Action::Wait(observation_interval(max_ttl))
+                let view = self.snapshot.views[id.node.0]
+                    .as_ref()
+                    .filter(|view| view.is_up);
+                let passed = view.map_or(Duration::ZERO, |view| view.backdated_by);
+                Action::Wait(observation_interval(max_ttl).saturating_sub(passed))
             }
             Phase::Closing(reason) => Action::Close(*reason),
         }
@@ -148,7 +153,7 @@ impl EligibilityState {
         let process = process.as_ref();
         connection.phase = match (connection.phase, event) {
             (Phase::Observing { conflicts }, Event::Observed { report, random }) => {
-                match self.begin_observation(node, &report, random, &mut effects) {
+                match self.begin_observation(node, &report, conflicts, random, &mut effects) {
                     Err(reason) => Phase::Closing(reason),
                     Ok(pending) if report.record.as_ref() == Some(&pending.view.record) => {
                         self.finish_observation(node, process, *pending, now, &mut effects)
@@ -259,6 +264,7 @@ impl EligibilityState {
         &mut self,
         node: NodeId,
         report: &ServerReport,
+        conflicts: u8,
         random: u64,
         effects: &mut Effects,
     ) -> Result<Box<PendingObservation>, CloseReason> {
@@ -281,6 +287,7 @@ impl EligibilityState {
         let client = ClientInputs {
             age: self.created_at.until(reading.sent),
             clock_offsets: self.clock_guard.offsets_to_record(snapshot, node, reading),
+            backdated_by: backdating(conflicts, reading),
             random,
         };
         let refuses_eviction = snapshot.settings.restart_guard.eviction == Eviction::Refused;
@@ -426,6 +433,19 @@ impl EligibilityState {
     }
 }
 
+/// Returns by how much an observation is [backdated](NodeView::backdated_by).
+///
+/// After a conflict, the record has the announcements of the client that won. They date from that
+/// client's read, two round trips ago. On a slow node they would be due for a refresh again, so
+/// that all clients kept writing, and only one at a time had a valid observation.
+fn backdating(conflicts: u8, reading: ClockReading) -> Duration {
+    if conflicts == 0 {
+        Duration::ZERO
+    } else {
+        reading.round_trip() * 2
+    }
+}
+
 impl Connection {
     fn new() -> Self {
         Self {
@@ -443,6 +463,8 @@ impl Connection {
     }
 }
 
+#[cfg(test)]
+mod conflict_tests;
 #[cfg(test)]
 mod lost_writes_tests;
 #[cfg(test)]

@@ -24,6 +24,7 @@ impl NodeView {
             is_excluded: false,
             replaced_at: None,
             was_flushed: false,
+            backdated_by: Duration::ZERO,
         }
     }
 }
