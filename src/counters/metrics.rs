@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Every metric with its kind and description. Tests compare `docs/monitoring.md` and the dashboard
 /// with this table.
 #[cfg(any(feature = "metrics", test))]
-pub(super) const METRICS: [(&str, MetricKind, &str); 16] = [
+pub(super) const METRICS: [(&str, MetricKind, &str); 17] = [
     (
         "redlock_attempts_total",
         MetricKind::Counter,
@@ -30,6 +30,11 @@ pub(super) const METRICS: [(&str, MetricKind, &str); 16] = [
         "redlock_waiting",
         MetricKind::Gauge,
         "Calls of lock() that are in progress",
+    ),
+    (
+        "redlock_held_back_total",
+        MetricKind::Counter,
+        "Calls that had to wait before an attempt, because the nodes were too slow",
     ),
     (
         "redlock_hold_seconds",

@@ -82,6 +82,7 @@ pub(crate) struct Counters {
 struct Totals {
     attempts: [AtomicU64; Outcome::ALL.len()],
     waiting: AtomicI64,
+    held_back: AtomicU64,
     /// The number of leases held. Signed, because the end of a lease may be counted before its
     /// start.
     held: AtomicI64,
@@ -117,6 +118,12 @@ impl Counters {
                 MetricUpdate::Counter(0),
             );
         }
+        update_metric(
+            "redlock_held_back_total",
+            None,
+            &[],
+            MetricUpdate::Counter(0),
+        );
         Self {
             env,
             totals: Totals::default(),
@@ -174,6 +181,17 @@ impl Counters {
         );
     }
 
+    /// Counts a call that the attempt limiter holds back.
+    pub(crate) fn record_held_back(&self) {
+        increment_counter(&self.totals.held_back, 1);
+        update_metric(
+            "redlock_held_back_total",
+            None,
+            &[],
+            MetricUpdate::Counter(1),
+        );
+    }
+
     /// Counts the votes of a decided attempt.
     pub(crate) fn record_votes(&self, votes: &[NodeVote]) {
         for (node, vote) in self.nodes.iter().zip(votes) {
@@ -196,6 +214,7 @@ impl Counters {
                 cancelled,
             },
             waiting: load_non_negative(&totals.waiting),
+            held_back: load_counter(&totals.held_back),
             leases_held: load_non_negative(&totals.held),
             released: load_counter(&totals.released),
             lost: Losses {

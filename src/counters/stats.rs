@@ -16,6 +16,9 @@ pub struct Stats {
     pub attempts: Attempts,
     /// The number of `lock` calls in progress.
     pub waiting: u64,
+    /// The number of calls that had to wait before an attempt, because the nodes were too slow and
+    /// the client [limited its attempts](crate::manual::how_it_works#slow-nodes).
+    pub held_back: u64,
     /// The number of locks that are currently held.
     pub leases_held: u64,
     /// The number of locks that their holders have released.

@@ -204,6 +204,11 @@ impl NodeFailure {
                  for slow commands with `SLOWLOG GET`. If the node is far away, raise \
                  node_timeout."
             }
+            Self::NotSent => {
+                "The nodes are overloaded, or have just been unresponsive. Check their load, and \
+                 look for slow commands with `SLOWLOG GET`. If the load is locks, request fewer, \
+                 or spread them over several sets of nodes: see docs/nodes.md#capacity."
+            }
             Self::Authentication { .. } => {
                 "Correct the user name and password, either in the node's URL or in the settings \
                  username, password_file and password_env."

@@ -218,6 +218,10 @@ pub enum NodeFailure {
         "the tokio runtime in which the client was connected has ended; connect once in each runtime, or keep that one"
     )]
     RuntimeEnded,
+    /// The request was not sent. Earlier attempts have timed out, so the client limits its attempts
+    /// in flight, and the call's time ran out before its turn. The lock may be free.
+    #[error("not sent, because the nodes are slow and the client limits its attempts")]
+    NotSent,
 }
 
 impl NodeFailure {
@@ -270,6 +274,7 @@ impl NodeFailure {
             Self::Unexpected { .. } => "unexpected answer",
             Self::ShutDown => "shut down",
             Self::RuntimeEnded => "runtime ended",
+            Self::NotSent => "not sent",
         }
     }
 

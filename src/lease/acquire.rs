@@ -12,7 +12,8 @@ use super::shared_lease::SharedLease;
 use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::protocol::{
-    Attempt, RetryableFailure, RoundFailure, Strategy, TryAttempt, WaitMode, WaitStep, WaitTerms,
+    Attempt, RetryableFailure, RoundFailure, SleepWatch, Strategy, TryAttempt, WaitMode, WaitStep,
+    WaitTerms,
 };
 use crate::types::Claim;
 use crate::wait::Waiter;
@@ -97,10 +98,12 @@ async fn wait_and_acquire(
     let terms = WaitTerms {
         mode,
         retry: request.retry,
+        began: now,
         deadline: now + limit,
         node_timeout,
     };
     let mut waiter = Waiter::new(&coordinator.queues, request.claim, terms);
+    let mut was_held_back = false;
     loop {
         match waiter.next_step(now) {
             WaitStep::Attempt(how) => match attempt(coordinator, request, how).await {
@@ -126,6 +129,19 @@ async fn wait_and_acquire(
             WaitStep::Register(registration) => waiter.register(registration).await,
             WaitStep::Sleep(until, watch) => waiter.sleep(until, watch).await,
             WaitStep::Pause(pause) => coordinator.drain.interrupt(sleep(pause)).await?,
+            WaitStep::HoldBack(until) => {
+                if !std::mem::replace(&mut was_held_back, true) {
+                    coordinator.record_held_back();
+                }
+                let sleeping = waiter.sleep(until, SleepWatch::Nothing);
+                coordinator.drain.interrupt(sleeping).await?;
+            }
+            WaitStep::MakeWay(left) => {
+                let last = give_up_error(coordinator, request.claim, &waiter);
+                drop(waiter);
+                coordinator.drain.interrupt(sleep(left)).await?;
+                return Err(request.timeout_error(last).into());
+            }
             WaitStep::GiveUp => {
                 let last = give_up_error(coordinator, request.claim, &waiter);
                 let error = if is_once {
@@ -145,6 +161,9 @@ async fn wait_and_acquire(
 fn give_up_error(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) -> LockError {
     let nodes = &coordinator.nodes;
     let (error, holder) = waiter.give_up_reason();
+    if waiter.is_held_back() && error.as_ref().is_none_or(LockError::is_contended) {
+        return coordinator.not_sent_error(claim);
+    }
     // The waiter has no error if it never made an attempt: another task of this process held the
     // lock, or the queue node reported it as held. Report plain contention in that case.
     let error = error.unwrap_or_else(|| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use crate::error::LockError;
-use crate::lease::{Coordinator, LockRequest, SharedLease, try_once};
+use crate::lease::{Coordinator, LockRequest, SharedLease, TryPermit, try_once};
 use crate::protocol::{TryKind, TryState, TryStep};
 
 /// Why a try did not get the lock.
@@ -31,7 +31,9 @@ pub(crate) async fn try_acquire(
     let node_timeout = nodes.settings.node_timeout();
     let began = nodes.now();
     let mut state = TryState::new(kind, node_timeout * node_timeouts, node_timeout, began);
-    let mut step = state.start_attempt(began);
+    let mut permit = TryPermit::new(coordinator, began);
+    let permitted = permit.acquire(request.claim, state.deadline(), began);
+    let mut step = state.start_attempt(permitted.await.map_err(TryError::Failed)?);
     loop {
         step = match step {
             TryStep::Attempt(how) => match try_once(coordinator, request, how).await {
@@ -48,11 +50,13 @@ pub(crate) async fn try_acquire(
                 state.handle_occupancy(occupancy, nodes.now(), nodes.random_u64())
             }
             TryStep::Pause(pause) => {
+                permit.give_back();
                 drain
                     .interrupt(sleep(pause))
                     .await
                     .map_err(TryError::Failed)?;
-                state.start_attempt(nodes.now())
+                let permitted = permit.acquire(request.claim, state.deadline(), nodes.now());
+                state.start_attempt(permitted.await.map_err(TryError::Failed)?)
             }
             TryStep::Held => return Err(TryError::Held(state.into_error())),
             TryStep::GiveUp => return Err(TryError::Failed(state.into_error())),

@@ -45,8 +45,8 @@ impl Queues {
         let avoided = nodes.node_ids().map(|_| AtomicU64::new(0)).collect();
         Self {
             random: nodes.env.random(),
+            local: Mutex::new(LocalQueues::new(nodes.settings.node_timeout())),
             nodes,
-            local: Mutex::new(LocalQueues::new()),
             avoided_until: avoided,
         }
     }
@@ -64,6 +64,12 @@ impl Queues {
         drop(local);
         woken.iter().for_each(|waiter| waiter.notify_one());
         changed
+    }
+
+    /// Tells the attempt limiter of a round that has just ended.
+    pub(crate) fn report_round(&self, round: RoundReport) {
+        let now = self.nodes.now();
+        self.update(|local| local.handle_round(round, now, || self.nodes.random_u64()));
     }
 
     fn send_queue_message(&self, resource: &Resource, message: QueueMessage) {

@@ -54,6 +54,7 @@ impl Place {
         let terms = WaitTerms {
             mode: WaitMode::InQueue,
             retry: RetryPolicy::default(),
+            began: nodes.now(),
             deadline: Moment::NEVER,
             node_timeout: nodes.settings.node_timeout(),
         };
@@ -61,7 +62,10 @@ impl Place {
         loop {
             match waiter.next_step(nodes.now()) {
                 WaitStep::Closed => return Waited::Closed,
-                WaitStep::Pause(_) | WaitStep::GiveUp => unreachable!("the wait has no end"),
+                WaitStep::Pause(_) | WaitStep::MakeWay(_) | WaitStep::GiveUp => {
+                    unreachable!("the wait has no end")
+                }
+                WaitStep::HoldBack(_) => unreachable!("no round times out"),
                 WaitStep::Sleep(..) => waiter.sleep(Moment::NEVER, SleepWatch::Nothing).await,
                 WaitStep::Register(registration) => {
                     let turn = self.turn(registration.notifies);

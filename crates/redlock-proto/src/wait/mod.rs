@@ -1,8 +1,9 @@
-//! The wait protocol, without IO: the wait queues of a process, the choice of queue nodes, and when
-//! a waiter polls or retries.
+//! The wait protocol, without IO: the wait queues of a process, the choice of queue nodes, when a
+//! waiter polls or retries, and the limit on attempts under overload.
 
 pub(crate) mod backoff;
 mod head;
+pub(crate) mod limiter;
 pub(crate) mod polling;
 mod queue;
 pub(crate) mod queue_node;

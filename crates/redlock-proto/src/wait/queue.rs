@@ -35,6 +35,12 @@ pub(super) struct WaitQueue<W, E> {
     pub(super) queue_node: Option<(NodeId, Epoch)>,
     /// The claim and the error of the last failed attempt.
     pub(super) last_failure: Option<(Claim, E)>,
+    /// Whether other clients may wait for this one: a waiter has registered, has used a turn, or
+    /// has rolled back a contended attempt, which notifies no client.
+    pub(super) may_delay_others: bool,
+    /// Whether the attempt limiter has held a waiter back, and no node has replied since. The lock
+    /// may then be free.
+    pub(super) is_held_back: bool,
     /// The holder that the queue node reported at the last registration.
     pub(super) holder: Option<LockValue>,
     /// The semaphore slot that was last reported free, for the head's next attempt.
@@ -111,6 +117,8 @@ impl<W: Clone, E> WaitQueue<W, E> {
             head_state: HeadState::new(is_wanted),
             queue_node: None,
             last_failure: None,
+            may_delay_others: false,
+            is_held_back: false,
             holder: None,
             free_slot: None,
             is_held_by_readers: false,
@@ -137,6 +145,11 @@ impl<W: Clone, E> WaitQueue<W, E> {
 
     pub(super) fn contains(&self, number: u64) -> bool {
         self.waiters.contains_key(&number)
+    }
+
+    /// Whether more than one waiter is known, in this process or ahead of it on the queue node.
+    pub(super) fn has_several_waiters(&self) -> bool {
+        self.waiters.len() > 1 || self.head_state.is_behind_others()
     }
 
     /// Returns how many local waiters are ahead of waiter `number`, up to [`RANK_MAX`].
@@ -302,6 +315,14 @@ impl<W: Clone, E> WaitQueue<W, E> {
             .skip(1)
             .filter(|(_, waiting)| waiting.follower_state == FollowerState::Waiting)
             .map(|(number, _)| *number)
+    }
+
+    pub(super) fn has_attempt_permission(&self, number: u64) -> bool {
+        let state = self
+            .waiters
+            .get(&number)
+            .map(|waiting| waiting.follower_state);
+        matches!(state, Some(FollowerState::MayAttempt(_)))
     }
 
     /// Consumes a follower's permission to attempt concurrently with the head (first waiter).

@@ -1,11 +1,13 @@
-//! The state that all waiters of a client share: one wait queue per lock, and the set of locks that
-//! other clients want. Releases and notifications are handled here.
+//! The state that all waiters of a client share: one wait queue per lock, the set of locks that
+//! other clients want, and the attempt limiter. Releases and notifications are handled here.
 //! [`WaiterState`](super::state::WaiterState) is the state of a single waiter.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use super::limiter::{Admission, AttemptLimiter, RoundReport};
 use super::queue::{AfterLeaving, Sharing, WaitQueue};
+use super::state::ROUNDS_PER_ATTEMPT;
 use crate::types::{AccessMode, Claim, KeySet, Moment, NodeId, NotifyTarget, Resource, Ticket};
 
 /// The maximum number of locks remembered as wanted by other clients. Forgetting one only costs a
@@ -21,6 +23,7 @@ pub struct WaitQueues<W, E> {
     /// queue node reports it free with no client ahead of us. An outdated entry therefore costs one
     /// extra round trip, once.
     pub(super) wanted: HashSet<Resource>,
+    pub(super) limiter: AttemptLimiter<W>,
     /// Whether the client is shut down, so that no waiter can join.
     is_closed: bool,
     /// The last number that was assigned to a waiter or an intent.
@@ -51,11 +54,23 @@ pub enum QueueMessage {
     SetIntent(u64, Option<Duration>),
 }
 
+/// The next action of a try that needs a permit of the attempt limiter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PermitStep {
+    /// Make the attempt, then call [`WaitQueues::leave_limiter`].
+    Attempt,
+    /// Sleep until this time, or until woken, and then ask again.
+    HoldBack(Moment),
+    /// Give up without an attempt.
+    GiveUp,
+}
+
 impl<W: Clone, E> WaitQueues<W, E> {
-    pub fn new() -> Self {
+    pub fn new(node_timeout: Duration) -> Self {
         Self {
             queues: HashMap::new(),
             wanted: HashSet::new(),
+            limiter: AttemptLimiter::new(node_timeout),
             is_closed: false,
             last_number: 0,
             messages: Vec::new(),
@@ -168,6 +183,38 @@ impl<W: Clone, E> WaitQueues<W, E> {
         }
     }
 
+    // The attempt limiter
+
+    /// Requests a permit for a try, which may be held back until `deadline`. A waiter's permits are
+    /// handled by its own state machine.
+    pub fn request_permit(
+        &mut self,
+        caller: &mut Admission,
+        waker: impl FnOnce() -> W,
+        deadline: Moment,
+        now: Moment,
+    ) -> PermitStep {
+        if caller.is_held_back() && deadline <= now {
+            return PermitStep::GiveUp;
+        }
+        if !self.limiter.has_capacity(now) {
+            return PermitStep::HoldBack(self.limiter.hold_back(caller, waker(), deadline));
+        }
+        let due = now + self.limiter.node_timeout * ROUNDS_PER_ATTEMPT;
+        self.woken.extend(self.limiter.admit(caller, due));
+        PermitStep::Attempt
+    }
+
+    /// Takes back the caller's permit, or ends its wait for one.
+    pub fn leave_limiter(&mut self, caller: &mut Admission) {
+        self.woken.extend(self.limiter.leave(caller));
+    }
+
+    /// Handles a round of an attempt that has ended `now`.
+    pub fn handle_round(&mut self, round: RoundReport, now: Moment, random: impl FnOnce() -> u64) {
+        self.limiter.handle_round(round, now, random);
+    }
+
     // Waiters
 
     pub(super) fn push_message(&mut self, resource: &Resource, message: QueueMessage) {
@@ -225,8 +272,13 @@ impl<W: Clone, E> WaitQueues<W, E> {
                 self.woken.extend(queue.handle_head_woken());
             }
             AfterLeaving::Empty => {
+                // Under overload most callers give up without a reply. A message for each of them
+                // would be more work than the nodes have capacity for.
+                if queue.may_delay_others || queue.head_state.is_notified() {
+                    self.push_message(resource, QueueMessage::LeaveAll);
+                }
                 self.queues.remove(resource);
-                return self.push_message(resource, QueueMessage::LeaveAll);
+                return;
             }
         }
         if unused.is_some() {
@@ -267,6 +319,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
             Claim::Slot(_) | Claim::Exclusive { .. } | Claim::Many { .. } => 0,
         };
         queue.last_failure = None;
+        queue.is_held_back = false;
         let after = queue.handle_acquired(number);
         self.woken.extend(queue.admit_sharing_waiters(followers));
         let left = match after {

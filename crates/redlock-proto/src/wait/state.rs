@@ -10,6 +10,8 @@
 //! | the waiter | next step | details in |
 //! |---|---|---|
 //! | has no time left | gives up | |
+//! | has too little time left for an attempt, and another waiter is known | leaves the queue, and gives up at its deadline | |
+//! | would attempt or register, but the nodes are overloaded | is held back, and keeps its place | `limiter.rs` |
 //! | uses no queue, or is a reader or a single attempt with no known waiter ahead | attempts | `backoff.rs` |
 //! | is a follower | sleeps | `queue.rs` |
 //! | ... and the head was woken, but its future was not polled within a node timeout | removes the head, which rejoins at the end when it is polled | |
@@ -27,6 +29,7 @@ use std::time::Duration;
 
 use super::backoff::{POLL_INTERVAL, RetryDecision, RetryPolicy};
 use super::head::HeadAction;
+use super::limiter::Admission;
 use super::polling::poll_interval;
 use super::queue::{HeadProgress, Sharing};
 use super::queues::{QueueMessage, WaitQueues};
@@ -43,7 +46,7 @@ const INTENT_MARGIN: Duration = Duration::from_secs(1);
 /// The number of rounds for which a waiter's attempt has time. A leader candidate reads the term
 /// before it acquires, and a semaphore's first round may only reveal which slot is free. More rounds
 /// would make a head look stalled to its followers.
-const ROUNDS_PER_ATTEMPT: u32 = 2;
+pub(super) const ROUNDS_PER_ATTEMPT: u32 = 2;
 
 /// The state of one waiter. `W` is the handle that wakes the caller, and `E` the error of an
 /// attempt.
@@ -76,6 +79,7 @@ pub struct WaiterState<'a, W, E> {
     reservation: Option<Reservation>,
     /// When our last step was due to end.
     due: Moment,
+    admission: Admission,
 }
 
 /// Briefly keeps one resource free for a waiter that needs several. When the waiter returns to its
@@ -92,6 +96,7 @@ struct Reservation {
 pub struct WaitTerms {
     pub mode: WaitMode,
     pub retry: RetryPolicy,
+    pub began: Moment,
     /// The deadline of the wait, which also cuts short an attempt in progress.
     pub deadline: Moment,
     pub node_timeout: Duration,
@@ -103,7 +108,8 @@ pub enum WaitMode {
     InQueue,
     /// Retry with backoff pauses, without a queue.
     Backoff,
-    /// Make a single attempt. If others are waiting, the lock is reported as taken.
+    /// Make a single attempt. If others are waiting, the lock is reported as taken. The caller
+    /// already has a permit of the attempt limiter.
     Once,
 }
 
@@ -120,6 +126,10 @@ pub enum WaitStep {
     Sleep(Moment, SleepWatch),
     /// Sleep for this long, ignoring wake-ups. Only closing the queues ends the pause early.
     Pause(Duration),
+    /// Sleep until this time, or until woken, because the attempt limiter allows no request now.
+    HoldBack(Moment),
+    /// Like `GiveUp`, but return the error only after this time, when the wait ends. Leave at once.
+    MakeWay(Duration),
     /// Give up. [`WaiterState::give_up_reason`] provides the error.
     GiveUp,
     /// The client is shut down.
@@ -256,6 +266,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
             return_to: None,
             reservation: None,
             due: Moment::default(),
+            admission: Admission::new(terms.began),
         }
     }
 
@@ -268,19 +279,48 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
 
     pub fn next_step(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> WaitStep {
         self.clear_number_if_removed(queues);
+        let next = queues.limiter.return_permit(&mut self.admission);
+        queues.woken.extend(next);
         let step = self.choose_step(queues, now);
+        self.update_admission(queues, &step, now);
         self.due = match step {
-            WaitStep::Sleep(until, _) => until,
+            WaitStep::Sleep(until, _) | WaitStep::HoldBack(until) => until,
             WaitStep::Attempt(Attempt { limit, .. })
             | WaitStep::Register(Registration { limit, .. }) => now + limit,
-            WaitStep::Pause(_) | WaitStep::GiveUp | WaitStep::Closed => return step,
+            WaitStep::Pause(_) | WaitStep::MakeWay(_) | WaitStep::GiveUp | WaitStep::Closed => {
+                return step;
+            }
         };
         if let Some(number) = self.number
             && let Some(queue) = queues.queue_mut(self.awaited_resource())
         {
             queue.handle_step_started(number, self.due);
+            queue.may_delay_others |=
+                matches!(step, WaitStep::Register(_)) || queue.head_state.is_prompted_attempt();
+            queue.is_held_back |= matches!(step, WaitStep::HoldBack(_));
         }
         step
+    }
+
+    /// Takes a permit of the attempt limiter if `step` sends a request, and stops waiting for a
+    /// permit if the waiter has something else to wait for.
+    fn update_admission(&mut self, queues: &mut WaitQueues<W, E>, step: &WaitStep, now: Moment) {
+        if self.terms.mode == WaitMode::Once {
+            return;
+        }
+        let next = match step {
+            WaitStep::Attempt(Attempt {
+                total_limit: limit, ..
+            })
+            | WaitStep::Register(Registration { limit, .. }) => {
+                queues.limiter.admit(&mut self.admission, now + *limit)
+            }
+            WaitStep::Sleep(..) | WaitStep::Pause(_) => queues.limiter.leave(&mut self.admission),
+            WaitStep::HoldBack(_) | WaitStep::MakeWay(_) | WaitStep::GiveUp | WaitStep::Closed => {
+                None
+            }
+        };
+        queues.woken.extend(next);
     }
 
     /// Clears our number in the wait queue if another waiter has removed us. That happens when we
@@ -313,8 +353,13 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
             total_limit: limit.saturating_mul(ROUNDS_PER_ATTEMPT).min(left),
             ..Attempt::without_queue(limit)
         };
+        let may_send = self.terms.mode == WaitMode::Once || queues.limiter.has_capacity(now);
         let Some(number) = self.number.or_else(|| self.join_if_needed(queues)) else {
-            return WaitStep::Attempt(attempt);
+            return if may_send {
+                WaitStep::Attempt(attempt)
+            } else {
+                self.hold_back(queues)
+            };
         };
         // Remove stalled heads only if this waiter was itself polled on time. If it was polled late
         // or has only just joined, the whole runtime may have been blocked, so the head gets
@@ -323,9 +368,23 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         if now < self.due + node_timeout || left <= node_timeout {
             queues.remove_stalled_heads(self.awaited_resource(), number, node_timeout, now);
         }
+        let late_at = self.late_at(queues);
         let Some(queue) = queues.queue_mut(self.awaited_resource()) else {
             return WaitStep::Closed;
         };
+        if late_at <= now && self.terms.mode != WaitMode::Once && queue.has_several_waiters() {
+            return WaitStep::MakeWay(left);
+        }
+        // Wake in time to make way. A hand-over to this waiter would go on to the next one, even if
+        // it is the turn of another process by then.
+        let wakes_by = if now < late_at {
+            late_at
+        } else {
+            self.terms.deadline
+        };
+        if !may_send && queue.has_attempt_permission(number) {
+            return self.hold_back(queues);
+        }
         if let Some(slot) = queue.take_attempt_permission(number) {
             return WaitStep::Attempt(Attempt {
                 slot,
@@ -339,18 +398,19 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
             let until = self.next_stall_check(head, queue.rank(number), now);
             // Drop our intent, which keeps new readers out: the head of our queue may be a reader.
             self.clear_intent(queues);
-            return self.sleep_step(until, SleepWatch::Nothing);
+            return self.sleep_step(until.min(wakes_by), SleepWatch::Nothing);
         }
         match queue.head_state.next_action(now) {
             HeadAction::Sleep(until) => match queue.queue_node {
                 // Wake periodically, because the queue may move to another node without a
                 // notification.
                 Some((node, epoch)) => self.sleep_step(
-                    until.min(now + POLL_INTERVAL),
+                    until.min(now + POLL_INTERVAL).min(wakes_by),
                     SleepWatch::QueueNode(node, epoch),
                 ),
-                None => self.sleep_step(until, SleepWatch::Nothing),
+                None => self.sleep_step(until.min(wakes_by), SleepWatch::Nothing),
             },
+            HeadAction::Register(_) | HeadAction::Attempt if !may_send => self.hold_back(queues),
             HeadAction::Register(notifies) => WaitStep::Register(Registration {
                 ticket: queue.head_state.ticket().cloned(),
                 notifies,
@@ -362,6 +422,30 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 None => self.choose_step(queues, now),
             },
         }
+    }
+
+    fn hold_back(&mut self, queues: &mut WaitQueues<W, E>) -> WaitStep {
+        let waker = self.waker.clone();
+        let deadline = self.terms.deadline;
+        WaitStep::HoldBack(
+            queues
+                .limiter
+                .hold_back(&mut self.admission, waker, deadline),
+        )
+    }
+
+    /// Returns from when this waiter has too little time left for an attempt. If a lock has more
+    /// callers than it can serve, its first waiter is always about to time out. That waiter's
+    /// attempt would be cut short, and so would the next one's, so that none got the lock.
+    ///
+    /// The first half of a wait never counts, or callers with a short wait would all make way.
+    fn late_at(&self, queues: &WaitQueues<W, E>) -> Moment {
+        let WaitTerms {
+            began, deadline, ..
+        } = self.terms;
+        // One round more is the margin for rounds that take longer than the latest.
+        let needed = queues.limiter.latest_round * (ROUNDS_PER_ATTEMPT + 1);
+        deadline.saturating_sub(needed.min(began.until(deadline) / 2))
     }
 
     /// Joins a wait queue and returns our number in it; `None` if the caller attempts without
@@ -415,7 +499,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
             .reservation
             .as_ref()
             .map_or(Moment::NEVER, |kept| kept.until);
-        WaitStep::Sleep(until.min(kept_until).min(self.terms.deadline), watch)
+        WaitStep::Sleep(until.min(kept_until), watch)
     }
 
     /// Starts the head's turn, and returns its attempt. `None` if the head has to pass on a slot or
@@ -592,6 +676,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         if ahead == Some(0) {
             queue.handle_first_in_line();
         }
+        queue.is_held_back = false;
         queue.free_slot = registered.slot;
         queue.is_held_by_readers = is_read;
         // If we are a reader and readers hold the lock, report no holder. What blocks us is a
@@ -651,6 +736,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
 
     /// Handles a successful attempt, which ends the wait.
     pub fn handle_acquired(&mut self, queues: &mut WaitQueues<W, E>) {
+        queues.leave_limiter(&mut self.admission);
         self.clear_intent(queues);
         if let Some(Reservation {
             resource_index: at,
@@ -687,7 +773,17 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         // nodes. Report the previous error instead.
         let is_last = attempt.limit < self.terms.node_timeout && self.terms.mode != WaitMode::Once;
         if is_last && taken.is_none() {
-            error = self.give_up_reason(queues).0.unwrap_or(error);
+            let has_waited_for_turn = attempt.precedence == ReaderPrecedence::InTurn;
+            match self.give_up_reason(queues).0 {
+                Some(previous) => error = previous,
+                // Without a previous error, the cause is that the lock was busy until now.
+                None if has_waited_for_turn && failure == RetryableFailure::CutShort => {
+                    self.leave(queues);
+                    self.pause = Some(attempt.limit);
+                    return Ok(());
+                }
+                None => {}
+            }
         }
         match (self.terms.mode, self.number) {
             (WaitMode::Once, _) => {
@@ -729,6 +825,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         let Some(queue) = queues.queue_mut(self.awaited_resource()) else {
             return Ok(());
         };
+        queue.may_delay_others |= matches!(failure, RetryableFailure::Contended { .. });
         match failure {
             // Make way for other waiters, whose attempts may give the nodes enough time.
             RetryableFailure::CutShort => {
@@ -796,6 +893,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         self.error = None;
         if let Some(queue) = queues.queue_mut(self.awaited_resource()) {
             queue.last_failure = Some((self.claim.clone(), error));
+            queue.is_held_back = false;
         }
     }
 
@@ -817,12 +915,21 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         (error.cloned(), queue.holder.clone())
     }
 
+    /// Whether the attempt limiter is what this waiter, or the one ahead of it, has last waited
+    /// for. The lock may then be free, whatever an earlier attempt has found.
+    pub fn is_held_back(&self, queues: &mut WaitQueues<W, E>) -> bool {
+        let queue = self
+            .number
+            .and_then(|_| queues.queue_mut(self.awaited_resource()));
+        self.admission.is_held_back() || queue.is_some_and(|queue| queue.is_held_back)
+    }
+
     // Queue membership and intents
 
-    /// Whether the waiter is queued or has an intent, so that [`leave`](Self::leave) has work to
-    /// do.
+    /// Whether the waiter is queued, has an intent, or is known to the attempt limiter, so that
+    /// [`leave`](Self::leave) has work to do.
     pub fn is_waiting(&self) -> bool {
-        self.number.is_some() || self.intent.is_some()
+        self.number.is_some() || self.intent.is_some() || !self.admission.is_idle()
     }
 
     /// Ends the wait without the lock: drops the intent and leaves all queues.
@@ -830,6 +937,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         // Drop the intent first, because the next head may be a reader.
         self.clear_intent(queues);
         self.leave_queues(queues);
+        queues.leave_limiter(&mut self.admission);
     }
 
     /// Joins the end of the wait queue of resource `at`, and then leaves the previous queue.

@@ -110,7 +110,13 @@ impl<E> TryState<E> {
         }
     }
 
-    /// Returns the first attempt, or the one after a pause.
+    /// The end of the time limit. The attempt limiter may hold the try back until then.
+    pub fn deadline(&self) -> Moment {
+        self.began + self.limit
+    }
+
+    /// Returns the first attempt, or the one after a pause. The caller first gets a permit of the
+    /// attempt limiter, which it keeps until the next pause.
     pub fn start_attempt(&mut self, now: Moment) -> TryStep {
         self.attempt_began = now;
         let limit = match self.kind {
@@ -183,7 +189,7 @@ impl<E> TryState<E> {
     }
 
     fn time_left(&self, now: Moment) -> Duration {
-        now.until(self.began + self.limit)
+        now.until(self.deadline())
     }
 }
 

@@ -26,6 +26,7 @@ fn caller(claim: &Claim, mode: WaitMode, name: char) -> Caller<'_> {
     let terms = WaitTerms {
         mode,
         retry,
+        began: at(0),
         deadline: at(30_000),
         node_timeout: NODE_TIMEOUT,
     };
@@ -104,7 +105,7 @@ fn behind(ahead: usize) -> RegisterReply {
 fn an_uncontended_lock_takes_one_attempt_and_sends_no_queue_message() {
     let claim = Claim::mutex("job");
     for mode in [WaitMode::InQueue, WaitMode::Backoff, WaitMode::Once] {
-        let mut queues = Queues::new();
+        let mut queues = Queues::new(NODE_TIMEOUT);
         let mut wait = caller(&claim, mode, 'a');
         assert_eq!(wait.attempts(&mut queues, 0).limit, NODE_TIMEOUT);
         wait.handle_acquired(&mut queues);
@@ -116,7 +117,7 @@ fn an_uncontended_lock_takes_one_attempt_and_sends_no_queue_message() {
 #[test]
 fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     head.registers(&mut queues, behind(2));
@@ -147,7 +148,7 @@ fn a_head_that_is_refused_asks_the_queue_node_and_sleeps_until_it_is_notified() 
 #[test]
 fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
     head.registers(&mut queues, behind(0));
@@ -169,7 +170,7 @@ fn the_next_waiter_takes_over_from_a_head_that_was_woken_and_not_polled() {
 #[test]
 fn a_blocked_runtime_costs_no_waiter_its_place() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let [mut head, mut next, mut new] =
         ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     head.fails(&mut queues, TAKEN, "taken");
@@ -188,7 +189,7 @@ fn a_blocked_runtime_costs_no_waiter_its_place() {
 #[test]
 fn late_results_of_a_stalled_head_do_not_affect_its_successor() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let [mut first, mut second, mut third] =
         ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     first.fails(&mut queues, TAKEN, "taken");
@@ -224,7 +225,7 @@ fn a_single_attempt_gives_up_if_another_waiter_is_ahead() {
         (behind(1), true),
         (expected, true),
     ] {
-        let mut queues = Queues::new();
+        let mut queues = Queues::new(NODE_TIMEOUT);
         queues.mark_wanted_by_others(claim.first_resource());
         let mut once = caller(&claim, WaitMode::Once, 'a');
         once.registers(&mut queues, registered);
@@ -240,7 +241,7 @@ fn a_single_attempt_gives_up_if_another_waiter_is_ahead() {
 #[test]
 fn a_new_waiter_tries_the_lock_at_once_if_its_queue_node_fails() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     queues.mark_wanted_by_others(claim.first_resource());
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     let step = head.next_step(&mut queues, at(0));
@@ -260,7 +261,7 @@ fn a_new_waiter_tries_the_lock_at_once_if_its_queue_node_fails() {
 #[test]
 fn a_waiter_whose_attempt_is_cut_short_moves_to_the_back() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let [mut hasty, mut patient] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     let attempt = hasty.attempts(&mut queues, 0);
     patient.next_step(&mut queues, at(0));
@@ -285,7 +286,7 @@ fn a_waiter_whose_attempt_is_cut_short_moves_to_the_back() {
 #[test]
 fn an_attempt_cut_short_by_max_wait_is_not_the_reported_cause() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut wait = caller(&claim, WaitMode::Backoff, 'a');
     wait.fails(&mut queues, TAKEN, "taken");
     assert!(matches!(
@@ -311,7 +312,7 @@ fn an_attempt_cut_short_by_max_wait_is_not_the_reported_cause() {
 fn a_single_attempt_reports_its_own_error_and_not_that_of_another_waiter() {
     let claim = Claim::mutex("job");
     let reader = Claim::reader("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     queues.mark_wanted_by_others(claim.first_resource());
     let mut reader = caller(&reader, WaitMode::InQueue, 'a');
     let reading = reader.attempts(&mut queues, 0);
@@ -334,7 +335,7 @@ fn a_single_attempt_reports_its_own_error_and_not_that_of_another_waiter() {
 #[test]
 fn a_waiter_does_not_register_on_the_queue_node_after_shutdown() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     queues.close();
@@ -345,7 +346,7 @@ fn a_waiter_does_not_register_on_the_queue_node_after_shutdown() {
 #[test]
 fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut writer = caller(&claim, WaitMode::InQueue, 'a');
     writer.fails(&mut queues, TAKEN, "taken");
     writer.registers(
@@ -370,7 +371,7 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
 #[test]
 fn a_reader_queues_only_behind_another_waiter() {
     let claim = Claim::reader("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let [mut first, mut second, mut third] =
         ['a', 'b', 'c'].map(|name| caller(&claim, WaitMode::InQueue, name));
     first.attempts(&mut queues, 0);
@@ -389,7 +390,7 @@ fn a_reader_queues_only_behind_another_waiter() {
 fn a_notification_for_a_slot_beyond_our_permit_count_is_forwarded() {
     let semaphore = Resource::named("job").to_semaphore(0..2);
     let claim = Claim::slot(&semaphore, 0);
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     head.registers(&mut queues, behind(0));
@@ -407,7 +408,7 @@ fn a_notification_for_a_slot_beyond_our_permit_count_is_forwarded() {
 fn a_waiter_for_two_contended_names_queues_for_each_and_keeps_its_ticket() {
     let [a, b] = ["a", "b"].map(Resource::named);
     let claim = Claim::many(vec![a.clone(), b.clone()]);
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     queues.mark_wanted_by_others(&a);
     queues.mark_wanted_by_others(&b);
     let mut wait = caller(&claim, WaitMode::InQueue, 'a');
@@ -435,7 +436,7 @@ fn a_writer_that_backs_off_keeps_readers_out_only_if_it_will_try_again() {
         (TAKEN, 29_750, false),
         (outage, 1, false),
     ] {
-        let mut queues = Queues::new();
+        let mut queues = Queues::new(NODE_TIMEOUT);
         let mut writer = caller(&claim, WaitMode::Backoff, 'a');
         writer.terms.retry = RetryPolicy::fixed(5, NODE_TIMEOUT);
         let attempt = writer.attempts(&mut queues, 0);
@@ -450,7 +451,7 @@ fn a_writer_that_backs_off_keeps_readers_out_only_if_it_will_try_again() {
 #[test]
 fn the_notified_flag_is_cleared_when_the_attempt_begins() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     assert!(!head.is_notified(&mut queues));
@@ -466,7 +467,7 @@ fn more_waiters_attempt_only_if_a_free_permit_was_found_by_polling() {
     for (permits, is_released, admitted) in [(9, false, 2), (9, true, 0), (1, false, 0)] {
         let semaphore = Resource::named("job").to_semaphore(0..permits);
         let claim = Claim::slot(&semaphore, 0);
-        let mut queues = Queues::new();
+        let mut queues = Queues::new(NODE_TIMEOUT);
         let [mut head, mut rest @ ..] =
             ['a', 'b', 'c', 'd', 'e'].map(|name| caller(&claim, WaitMode::InQueue, name));
         head.fails(&mut queues, TAKEN, "taken");
@@ -495,7 +496,7 @@ fn only_odd_numbered_attempts_of_the_first_queued_waiter_fail_early() {
         (WaitMode::InQueue, [true, false, true]),
         (WaitMode::Backoff, [false; 3]),
     ] {
-        let mut queues = Queues::new();
+        let mut queues = Queues::new(NODE_TIMEOUT);
         let mut waiter = caller(&claim, mode, 'a');
         let fails_early = [1, 2, 3].map(|number| {
             let attempt = waiter.attempts(&mut queues, 1);
@@ -513,7 +514,7 @@ fn only_odd_numbered_attempts_of_the_first_queued_waiter_fail_early() {
 #[test]
 fn a_release_is_handed_over_to_a_local_waiter_of_the_same_turn() {
     let claim = Claim::mutex("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let [mut holder, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
     holder.attempts(&mut queues, 0);
     next.waits_behind(&mut queues, 0);
@@ -535,7 +536,7 @@ fn a_release_is_handed_over_to_a_local_waiter_of_the_same_turn() {
 #[test]
 fn a_client_without_waiters_leaves_the_queue_or_notifies_the_next_client() {
     let resource = Resource::named("job");
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     queues.handle_notified(&resource, NODE, None);
     queues.handle_first_in_line(&resource, NODE, at(0), 0);
     queues.handle_released(&resource, None, at(0));
@@ -553,7 +554,7 @@ fn a_client_without_waiters_leaves_the_queue_or_notifies_the_next_client() {
 fn a_waiter_for_two_names_moves_to_the_queue_of_the_taken_one() {
     let [a, b] = ["a", "b"].map(Resource::named);
     let claim = Claim::many(vec![a.clone(), b.clone()]);
-    let mut queues = Queues::new();
+    let mut queues = Queues::new(NODE_TIMEOUT);
     let mut waiter = caller(&claim, WaitMode::InQueue, 'a');
     let failure = RetryableFailure::Contended {
         taken: Some(1),

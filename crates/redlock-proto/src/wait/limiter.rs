@@ -1,0 +1,332 @@
+//! The attempt limiter: the state machine that limits a client's attempts in flight while the nodes
+//! are overloaded.
+//!
+//! A reply that comes after the node timeout is wasted work for the node, and causes more work: a
+//! rollback and another attempt. Without a limit, a backlog of callers therefore keeps all replies
+//! late. The limiter works like the congestion window of TCP:
+//!
+//! - There is no limit until a round times out, and none once the overload has been over for
+//!   [`LAPSE`].
+//! - A timeout lowers the limit to one attempt, or halves a limit that is already that low. The
+//!   nodes can then catch up. Fast rounds raise the limit again, by up to double per round trip.
+//! - A limit below one means a pause between two attempts. With many clients, even one attempt of
+//!   each can be too much for the nodes.
+//!
+//! A caller without a *permit* is *held back* before its attempt has a token, a lease or a running
+//! timeout, so the limiter has no effect on safety. Renewals and releases need no permit.
+//!
+//! A caller may keep its future without polling it, so no caller depends on another: permits
+//! expire, and waking a caller reserves nothing for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::backoff::{POLL_INTERVAL, random_duration_up_to};
+use super::state::ROUNDS_PER_ATTEMPT;
+use crate::types::Moment;
+
+/// The limit ends when no round has failed and no caller was held back for this long. Callers that
+/// are held back poll more often than that, so the limit outlasts their backlog.
+const LAPSE: Duration = POLL_INTERVAL.saturating_mul(2);
+
+/// The lowest limit. Its pauses last for up to a second with the default node timeout, which is the
+/// longest that they delay locking after the nodes have recovered.
+const LIMIT_MIN: f64 = 0.2;
+
+/// The shortest round is forgotten at this fraction of the time that passes. Otherwise no round
+/// would be fast again after the distance to the nodes has grown.
+const FORGET_DIVISOR: u32 = 64;
+
+/// The attempt limiter of one client. `W` is the handle that wakes a caller.
+#[derive(Debug)]
+pub(super) struct AttemptLimiter<W> {
+    pub(super) node_timeout: Duration,
+    /// How long the latest round took, or at least took if it timed out.
+    pub(super) latest_round: Duration,
+    /// The limit, which applies until it lapses.
+    limit: Option<Limit>,
+    /// The permits in use, by their expiry and their caller's number.
+    permits: BTreeSet<(Moment, u64)>,
+    /// The callers that are held back, by the start of their call and their number, each with its
+    /// deadline.
+    held_back: BTreeMap<(Moment, u64), (W, Moment)>,
+    last_number: u64,
+    /// The time of the latest input.
+    now: Moment,
+}
+
+#[derive(Debug)]
+struct Limit {
+    attempts: f64,
+    lapses_at: Moment,
+    /// When `attempts` was last lowered. The timeouts of earlier rounds have the same cause, and do
+    /// not lower it again.
+    lowered_at: Moment,
+    paused_until: Moment,
+    /// The shortest recent round, which stands for the distance to the nodes, and when the last
+    /// round ended.
+    shortest_round: Duration,
+    measured_at: Moment,
+}
+
+/// The state of one call in the limiter.
+#[derive(Debug)]
+pub struct Admission {
+    began: Moment,
+    /// Zero until the call has met a limit.
+    number: u64,
+    status: Status,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    Idle,
+    HeldBack,
+    /// The call has a permit, which expires at this time.
+    Permitted(Moment),
+}
+
+/// A finished round of an attempt.
+#[derive(Clone, Copy, Debug)]
+pub struct RoundReport {
+    pub began: Moment,
+    /// The timeout that the round had.
+    pub limit: Duration,
+    /// When a quorum had replied, with grants or denials; `None` if too few nodes replied.
+    pub answered_at: Option<Moment>,
+}
+
+impl Admission {
+    pub fn new(began: Moment) -> Self {
+        Self {
+            began,
+            number: 0,
+            status: Status::Idle,
+        }
+    }
+
+    pub(super) fn is_held_back(&self) -> bool {
+        self.status == Status::HeldBack
+    }
+
+    /// Whether the limiter has no entry for this call.
+    pub fn is_idle(&self) -> bool {
+        self.status == Status::Idle
+    }
+}
+
+impl<W> AttemptLimiter<W> {
+    pub(super) fn new(node_timeout: Duration) -> Self {
+        Self {
+            node_timeout,
+            latest_round: Duration::ZERO,
+            limit: None,
+            permits: BTreeSet::new(),
+            held_back: BTreeMap::new(),
+            last_number: 0,
+            now: Moment::default(),
+        }
+    }
+
+    /// Whether a caller may send a request now. If so, it calls [`admit`](Self::admit), and
+    /// otherwise [`hold_back`](Self::hold_back).
+    pub(super) fn has_capacity(&mut self, now: Moment) -> bool {
+        self.advance_to(now);
+        let is_paused = |limit: &Limit| now < limit.paused_until;
+        self.has_free_permit() && !self.limit.as_ref().is_some_and(is_paused)
+    }
+
+    /// Gives the caller a permit for a request that ends by `due`. Returns the next caller to wake.
+    pub(super) fn admit(&mut self, caller: &mut Admission, due: Moment) -> Option<W> {
+        self.remove(caller);
+        if self.limit.is_some() {
+            let number = self.number_of(caller);
+            self.permits.insert((due, number));
+            caller.status = Status::Permitted(due);
+        }
+        self.take_next_caller()
+    }
+
+    /// Queues a caller that has found no capacity. Returns when it polls again, unless it is woken.
+    pub(super) fn hold_back(
+        &mut self,
+        caller: &mut Admission,
+        waker: W,
+        deadline: Moment,
+    ) -> Moment {
+        self.remove(caller);
+        let key = (caller.began, self.number_of(caller));
+        self.held_back.insert(key, (waker, deadline));
+        caller.status = Status::HeldBack;
+        let is_next = self.next_caller() == Some(key);
+        let Some(limit) = &mut self.limit else {
+            return self.now;
+        };
+        limit.lapses_at = self.now + LAPSE;
+        let poll_at = deadline.min(self.now + POLL_INTERVAL);
+        // No event marks the end of a pause or the expiry of a permit, so the next caller waits for
+        // them. If its future is not polled, the others find the capacity when they poll.
+        if !is_next {
+            return poll_at;
+        }
+        let expiry = self.permits.first().map(|(expiry, _)| *expiry);
+        poll_at.min(expiry.unwrap_or(self.now).max(limit.paused_until))
+    }
+
+    /// Takes back the caller's permit, if it has one. Returns the next caller to wake.
+    pub(super) fn return_permit(&mut self, caller: &mut Admission) -> Option<W> {
+        match caller.status {
+            Status::Permitted(_) => self.leave(caller),
+            Status::Idle | Status::HeldBack => None,
+        }
+    }
+
+    /// Takes back the caller's permit, or ends its wait for one. Returns the next caller to wake.
+    pub(super) fn leave(&mut self, caller: &mut Admission) -> Option<W> {
+        if caller.is_idle() {
+            return None;
+        }
+        self.remove(caller);
+        self.take_next_caller()
+    }
+
+    /// Adapts the limit to a round that has ended `now`.
+    pub(super) fn handle_round(
+        &mut self,
+        round: RoundReport,
+        now: Moment,
+        random: impl FnOnce() -> u64,
+    ) {
+        let took = round.began.until(round.answered_at.unwrap_or(now));
+        // A round that has outlasted its own timer has measured a pause of our runtime.
+        let slack = self.node_timeout / 4;
+        if took > round.limit + slack {
+            return;
+        }
+        self.advance_to(now);
+        if round.answered_at.is_some() {
+            self.latest_round = took;
+            if let Some(limit) = &mut self.limit {
+                limit.handle_answered(took, self.node_timeout, now);
+            }
+        } else {
+            self.latest_round = took.max(self.latest_round);
+            // A round that had little time, or no connections, does not show that nodes are slow.
+            let slow = (self.limit.as_ref()).map_or(self.node_timeout, |limit| {
+                limit.target_round(self.node_timeout)
+            });
+            if round.limit >= slow && took + slack >= round.limit {
+                self.handle_timeout(round.began, now);
+            }
+            // The limit outlasts an outage, so that the backlog does not reach the nodes at once.
+            if let Some(limit) = &mut self.limit {
+                limit.lapses_at = now + LAPSE;
+            }
+        }
+        if let Some(limit) = &mut self.limit
+            && limit.attempts < 1.0
+            && !self.held_back.is_empty()
+        {
+            let longest = took.mul_f64(1.0 / limit.attempts - 1.0);
+            limit.paused_until = now + longest / 2 + random_duration_up_to(longest / 2, random());
+        }
+    }
+
+    fn handle_timeout(&mut self, began: Moment, now: Moment) {
+        let Some(limit) = &mut self.limit else {
+            self.limit = Some(Limit {
+                attempts: 1.0,
+                lapses_at: now + LAPSE,
+                lowered_at: now,
+                paused_until: now,
+                shortest_round: self.node_timeout,
+                measured_at: now,
+            });
+            return;
+        };
+        if limit.lowered_at <= began {
+            limit.attempts = (limit.attempts / 2.0).clamp(LIMIT_MIN, 1.0);
+            limit.lowered_at = now;
+        }
+    }
+
+    /// Returns the caller that gets the next permit: the oldest if it has time for a whole attempt,
+    /// and otherwise the newest if it has time for a round like the latest. Under lasting overload the
+    /// oldest caller is always about to time out, and such callers would waste all permits.
+    fn next_caller(&self) -> Option<(Moment, u64)> {
+        let (oldest, (_, deadline)) = self.held_back.first_key_value()?;
+        if self.now + self.node_timeout * ROUNDS_PER_ATTEMPT <= *deadline {
+            return Some(*oldest);
+        }
+        let (newest, (_, deadline)) = self.held_back.last_key_value()?;
+        (self.now + self.latest_round <= *deadline).then_some(*newest)
+    }
+
+    /// Takes the next caller if a permit is free. Each caller that takes or returns a permit wakes
+    /// one more, until all permits are in use.
+    fn take_next_caller(&mut self) -> Option<W> {
+        if self.held_back.is_empty() || !self.has_free_permit() {
+            return None;
+        }
+        let (waker, _) = self.held_back.remove(&self.next_caller()?)?;
+        Some(waker)
+    }
+
+    fn has_free_permit(&self) -> bool {
+        let is_reached = |limit: &Limit| (limit.attempts as usize).max(1) <= self.permits.len();
+        !self.limit.as_ref().is_some_and(is_reached)
+    }
+
+    /// Ends the limit and the permits whose time has passed.
+    fn advance_to(&mut self, now: Moment) {
+        self.now = now;
+        self.limit.take_if(|limit| limit.lapses_at <= now);
+        while let Some((expiry, _)) = self.permits.first()
+            && *expiry <= now
+        {
+            self.permits.pop_first();
+        }
+    }
+
+    fn remove(&mut self, caller: &mut Admission) {
+        match std::mem::replace(&mut caller.status, Status::Idle) {
+            Status::Idle => {}
+            Status::HeldBack => drop(self.held_back.remove(&(caller.began, caller.number))),
+            Status::Permitted(expiry) => drop(self.permits.remove(&(expiry, caller.number))),
+        }
+    }
+
+    fn number_of(&mut self, caller: &mut Admission) -> u64 {
+        if caller.number == 0 {
+            self.last_number += 1;
+            caller.number = self.last_number;
+        }
+        caller.number
+    }
+}
+
+impl Limit {
+    /// The time below which a round is *fast*: it has used less than half of what the node timeout
+    /// leaves for the nodes' queues. Distance therefore does not count as load.
+    fn target_round(&self, node_timeout: Duration) -> Duration {
+        (self.shortest_round + node_timeout) / 2
+    }
+
+    /// Raises the limit after a fast round. Queues grow in proportion to the attempts in flight, so
+    /// the limit grows per round trip by the factor that leads to the target, and at most doubles.
+    fn handle_answered(&mut self, took: Duration, node_timeout: Duration, now: Moment) {
+        let forgotten = self.measured_at.until(now) / FORGET_DIVISOR;
+        self.shortest_round = took.min(self.shortest_round + forgotten);
+        self.measured_at = now;
+        let spare = self.target_round(node_timeout).saturating_sub(took);
+        let growth = if spare < took {
+            spare.div_duration_f64(took)
+        } else {
+            1.0
+        };
+        self.attempts += growth * self.attempts.min(1.0);
+    }
+}
+
+#[cfg(test)]
+mod tests;

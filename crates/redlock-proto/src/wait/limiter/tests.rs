@@ -1,0 +1,139 @@
+use super::*;
+
+const NODE_TIMEOUT: Duration = ms(250);
+
+/// Callers are woken by their names.
+type Limiter = AttemptLimiter<char>;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn at(millis: u64) -> Moment {
+    Moment::default() + ms(millis)
+}
+
+impl Limiter {
+    fn fail_round(&mut self, began: u64, limit: u64, ended: u64) {
+        let round = RoundReport {
+            began: at(began),
+            limit: ms(limit),
+            answered_at: None,
+        };
+        self.handle_round(round, at(ended), || u64::MAX);
+    }
+
+    fn answer_round(&mut self, began: u64, ended: u64) {
+        let round = RoundReport {
+            began: at(began),
+            limit: NODE_TIMEOUT,
+            answered_at: Some(at(ended)),
+        };
+        self.handle_round(round, at(ended), || u64::MAX);
+    }
+
+    /// Takes all free permits, but at most 100. They expire after a node timeout.
+    fn take_permits(&mut self, now: u64) -> Vec<Admission> {
+        let mut callers = Vec::new();
+        while callers.len() < 100 && self.has_capacity(at(now)) {
+            let mut caller = Admission::new(at(now));
+            self.admit(&mut caller, at(now) + NODE_TIMEOUT);
+            callers.push(caller);
+        }
+        callers
+    }
+
+    fn attempts(&self) -> Option<f64> {
+        self.limit.as_ref().map(|limit| limit.attempts)
+    }
+}
+
+/// A limiter whose first round has timed out at 250 ms.
+fn limited() -> Limiter {
+    let mut limiter = Limiter::new(NODE_TIMEOUT);
+    limiter.fail_round(0, 250, 250);
+    limiter
+}
+
+#[test]
+fn only_a_round_that_waited_a_whole_node_timeout_for_the_nodes_starts_a_limit() {
+    for (limit, took, permits, case) in [
+        (250, 251, 1, "a timeout"),
+        (249, 249, 100, "a short wait"),
+        (250, 0, 100, "no connections"),
+        (250, 320, 100, "a blocked runtime"),
+    ] {
+        let mut limiter = Limiter::new(NODE_TIMEOUT);
+        limiter.fail_round(0, limit, took);
+        assert_eq!(limiter.take_permits(took).len(), permits, "{case}");
+    }
+}
+
+#[test]
+fn fast_rounds_raise_the_limit_by_the_time_that_they_leave_unused() {
+    let mut limiter = limited();
+    limiter.answer_round(250, 300);
+    assert_eq!(limiter.attempts(), Some(2.0));
+    // The target is 150 ms.
+    limiter.answer_round(200, 300);
+    assert_eq!(limiter.attempts(), Some(2.5));
+    limiter.answer_round(100, 300);
+    assert_eq!(limiter.attempts(), Some(2.5));
+}
+
+#[test]
+fn simultaneous_timeouts_lower_the_limit_once() {
+    let mut limiter = limited();
+    (0..49).for_each(|_| limiter.answer_round(299, 300));
+    assert_eq!(limiter.take_permits(300).len(), 50);
+    (0..50).for_each(|_| limiter.fail_round(300, 250, 550));
+    assert_eq!(limiter.attempts(), Some(1.0));
+}
+
+#[test]
+fn a_limit_below_one_pauses_between_attempts_if_a_caller_waits() {
+    let mut limiter = limited();
+    limiter.fail_round(250, 250, 500);
+    assert!(limiter.has_capacity(at(500)));
+    let _permits = limiter.take_permits(500);
+    let mut waiting = Admission::new(at(500));
+    assert_eq!(limiter.hold_back(&mut waiting, 'a', Moment::NEVER), at(750));
+    limiter.fail_round(500, 250, 750);
+    assert_eq!(limiter.attempts(), Some(0.25));
+    assert!(!limiter.has_capacity(at(1499)) && limiter.has_capacity(at(1500)));
+}
+
+#[test]
+fn the_limit_lasts_while_callers_are_held_back_and_then_lapses() {
+    let mut limiter = limited();
+    let _permits = limiter.take_permits(2000);
+    limiter.hold_back(&mut Admission::new(at(2000)), 'a', at(2100));
+    assert_eq!(limiter.take_permits(3999).len(), 1);
+    assert_eq!(limiter.take_permits(4000).len(), 100);
+}
+
+#[test]
+fn the_oldest_caller_is_next_unless_it_has_too_little_time_and_then_the_newest() {
+    for (oldest_deadline, next) in [(750, 'a'), (749, 'c')] {
+        let mut limiter = limited();
+        let mut permits = limiter.take_permits(250);
+        let mut callers = [1, 2, 3].map(|began| Admission::new(at(began)));
+        limiter.hold_back(&mut callers[2], 'c', at(2000));
+        limiter.hold_back(&mut callers[0], 'a', at(oldest_deadline));
+        limiter.hold_back(&mut callers[1], 'b', at(2000));
+        assert_eq!(limiter.return_permit(&mut permits[0]), Some(next));
+    }
+}
+
+#[test]
+fn a_woken_caller_that_leaves_wakes_the_next_and_no_entry_remains() {
+    let mut limiter = limited();
+    let mut permits = limiter.take_permits(250);
+    let [mut first, mut second] = [1, 2].map(|began| Admission::new(at(began)));
+    limiter.hold_back(&mut first, 'a', Moment::NEVER);
+    limiter.hold_back(&mut second, 'b', Moment::NEVER);
+    assert_eq!(limiter.leave(&mut permits[0]), Some('a'));
+    assert_eq!(limiter.leave(&mut first), Some('b'));
+    assert_eq!(limiter.leave(&mut second), None);
+    assert!(limiter.permits.is_empty() && limiter.held_back.is_empty());
+}

@@ -1,0 +1,74 @@
+//! The driver with which a try gets its permits from the attempt limiter.
+
+use std::sync::Arc;
+
+use futures::future::FutureExt as _;
+use tokio::time::timeout;
+
+use super::Coordinator;
+use crate::error::LockError;
+use crate::protocol::{Admission, PermitStep};
+use crate::types::sync::Notify;
+use crate::types::{Claim, Moment};
+
+/// A try's permit, or its place among the callers that are held back. Dropping it frees both.
+pub(crate) struct TryPermit<'a> {
+    coordinator: &'a Coordinator,
+    admission: Admission,
+    /// `None` until the try is first held back.
+    woken: Option<Arc<Notify>>,
+}
+
+impl<'a> TryPermit<'a> {
+    pub(crate) fn new(coordinator: &'a Coordinator, began: Moment) -> Self {
+        Self {
+            coordinator,
+            admission: Admission::new(began),
+            woken: None,
+        }
+    }
+
+    /// Waits until the limiter allows an attempt, but not beyond `deadline`. Returns the time at
+    /// which it does. Cancel safe.
+    pub(crate) async fn acquire(
+        &mut self,
+        claim: &Claim,
+        deadline: Moment,
+        mut now: Moment,
+    ) -> Result<Moment, LockError> {
+        let coordinator = self.coordinator;
+        loop {
+            let is_first = self.woken.is_none();
+            let mut waker =
+                || Arc::clone(self.woken.get_or_insert_with(|| Arc::new(Notify::new())));
+            let step = coordinator.queues.update(|local| {
+                local.request_permit(&mut self.admission, &mut waker, deadline, now)
+            });
+            let until = match step {
+                PermitStep::Attempt => return Ok(now),
+                PermitStep::GiveUp => return Err(coordinator.not_sent_error(claim)),
+                PermitStep::HoldBack(until) => until,
+            };
+            if is_first {
+                coordinator.record_held_back();
+            }
+            let woken = waker();
+            let sleeping = timeout(now.until(until), woken.notified()).map(drop);
+            coordinator.drain.interrupt(sleeping).await?;
+            now = coordinator.nodes.now();
+        }
+    }
+
+    pub(crate) fn give_back(&mut self) {
+        if !self.admission.is_idle() {
+            let queues = &self.coordinator.queues;
+            queues.update(|local| local.leave_limiter(&mut self.admission));
+        }
+    }
+}
+
+impl Drop for TryPermit<'_> {
+    fn drop(&mut self) {
+        self.give_back();
+    }
+}
