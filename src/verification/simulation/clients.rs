@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::join;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
@@ -19,7 +20,7 @@ use super::stalled_waiters::Obstacle;
 use super::traffic_oracle::RateOracle;
 use super::workload::{
     LockKindMix, Session, acquire_all_after_healing, contend_continuously, contend_with_obstacle,
-    run_calm_phase, run_fault_phase,
+    run_burst, run_calm_phase, run_fault_phase,
 };
 use crate::Redlock;
 use crate::config::RedlockBuilder;
@@ -163,6 +164,8 @@ pub(super) struct Client {
     sockets: Mutex<Option<Sockets>>,
     kills: Watched<u64>,
     send_count: Arc<Watched<u64>>,
+    /// The number of calls in the latest burst that a fault has requested.
+    bursts: Watched<usize>,
     /// The number of times that the client's processes were asked to shut down.
     shutdown_requests: Watched<u64>,
     /// The step of the membership change that the client's next process is configured for.
@@ -191,6 +194,7 @@ impl Client {
             sockets: Mutex::new(None),
             kills: Watched::new(0),
             send_count: Arc::new(Watched::new(0)),
+            bursts: Watched::new(0),
             shutdown_requests: Watched::new(0),
             next_phase: Mutex::new(MembershipPhase::FIRST),
             current_phase: Watched::new(None),
@@ -218,6 +222,27 @@ impl Client {
             sockets.kill_process();
         }
         self.kills.modify(|kills| *kills += 1);
+    }
+
+    /// Makes the current process request many locks at once, unless its last burst is still running.
+    pub(super) fn request_burst(&self, calls: usize) {
+        self.bursts.set(calls);
+    }
+
+    /// Runs the bursts that faults request, until the faults end.
+    async fn run_bursts(&self, session: &Session<'_>) {
+        let world = session.world;
+        let faults_end = world.network.time().to_instant(world.faults_end);
+        loop {
+            let requested = self.bursts.wait_for_change_since(self.bursts.version());
+            if tokio::time::timeout_at(faults_end, requested)
+                .await
+                .is_err()
+            {
+                return;
+            }
+            run_burst(session, self.bursts.read_with(|calls| *calls)).await;
+        }
     }
 
     /// Configures the client's next process with the node lists of this step of a membership
@@ -312,6 +337,11 @@ impl Client {
         let keep_alive = random.random_bool(0.6);
         let owner = process.owner_label();
         let builder = with_settings_of_run(world.node_lists.client_builder(naming), world, max_ttl);
+        // Every lock sets its own TTL, but a long default TTL also raises the stall timeout.
+        let builder = match process.client % 2 {
+            0 => builder,
+            _ => builder.ttl(Duration::from_millis(max_ttl)),
+        };
         let builder = with_planted_settings(builder).owner(owner.clone());
         let mut settings = builder
             .settings_or_first_error()
@@ -339,7 +369,7 @@ impl Client {
         let lasts = Duration::from_millis(lasts);
         let is_job = self.runs_jobs && time.now() + lasts < world.faults_end;
         let working = async {
-            run_fault_phase(&session, random).await;
+            join(run_fault_phase(&session, random), self.run_bursts(&session)).await;
             world
                 .membership_stable_since
                 .wait_for(Option::is_some)
@@ -594,10 +624,12 @@ impl Drop for StatsCollector<'_> {
     fn drop(&mut self) {
         let nodes = self.redlock.stats().nodes;
         let renewals: u64 = nodes.iter().map(|node| node.renewals.granted).sum();
+        let held_back = self.redlock.stats().held_back;
         let attempts = self.redlock.coordinator.nodes.counters.ended_attempts();
         self.oracle.with_outcome(|outcome| {
             outcome.add_to_counter("renewals by a node", renewals);
             outcome.add_to_counter("attempts", attempts);
+            outcome.add_to_counter("calls held back", held_back);
         });
     }
 }

@@ -37,6 +37,10 @@ pub(super) enum FaultKind {
     Disconnect(usize),
     /// The server's process is paused.
     PauseServer(usize),
+    /// The server takes this long for each command.
+    SlowServer(usize, Duration),
+    /// The process of a client requests this many locks at once, beside its other work.
+    Burst(usize, usize),
     /// The server is killed, and starts again when the fault is healed.
     Crash(usize, DataLoss),
     /// The server keeps running. When the fault is healed, the server is killed and restarts with
@@ -118,6 +122,8 @@ impl FaultKind {
             Self::Reset { .. } => "connection reset",
             Self::Disconnect(_) => "connections closed",
             Self::PauseServer(_) => "node paused",
+            Self::SlowServer(..) => "node slow",
+            Self::Burst(..) => "burst of calls",
             Self::Crash(_, DataLoss::Nothing) => "killed",
             Self::Crash(_, DataLoss::LastSecond) => "killed, last second lost",
             Self::Crash(_, DataLoss::Everything) => "killed, wiped",

@@ -88,6 +88,11 @@ const OUTSIDE_ASSUMPTIONS_SHARE: f64 = 0.06;
 const ROLLING_RESTART_SHARE: f64 = 0.1;
 /// The share of seeds in which servers lose their data while their connections stay open.
 const FLUSH_SHARE: f64 = 0.15;
+/// The share of seeds with slow servers and bursts of calls.
+const OVERLOAD_SHARE: f64 = 0.2;
+/// The time that a slow server takes for each command. A lock takes about eight commands.
+const COMMAND_COST: Range<Duration> = Duration::from_millis(3)..Duration::from_millis(50);
+const BURST_CALLS_MAX: usize = 20;
 /// The share of seeds in which server clocks are stepped ahead. Independently, the same share of
 /// seeds has frozen client machines and server clocks that are set back.
 const CLOCK_FAULTS_SHARE: f64 = 0.3;
@@ -145,6 +150,7 @@ pub(super) fn random_schedule(random: &mut StdRng, size: WorldSize) -> FaultSche
     blocked_runtime::add_faults(&mut independent_rng(size.seed, 56), size, &mut list);
     maybe_add_rolling_restart(&mut independent_rng(size.seed, 8), size, &mut list);
     maybe_add_flushes(&mut independent_rng(size.seed, 36), size, &mut list);
+    maybe_add_overload(&mut independent_rng(size.seed, 44), size, &mut list);
     let random = &mut StdRng::seed_from_u64(!size.seed);
     maybe_add_clock_steps(random, size, &mut list);
     if random.random_bool(DISTANT_CLIENT_SHARE) {
@@ -217,6 +223,30 @@ fn maybe_add_flushes(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>
         let at = start + Duration::from_millis(random.random_range(0..50));
         let server = (first + offset) % size.addresses;
         list.push(Fault::immediate(at, Duration::ZERO, kind(server)));
+    }
+}
+
+/// In some seeds, slows between one and all servers down, and meanwhile adds bursts of calls.
+fn maybe_add_overload(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
+    if !random.random_bool(OVERLOAD_SHARE) {
+        return;
+    }
+    let start = size.faults_end.mul_f64(random.random_range(0.2..0.6));
+    let lasts = (size.faults_end - start).mul_f64(random.random_range(0.6..1.0));
+    let cost = log_uniform_duration(random, &COMMAND_COST);
+    let fast_servers = [0, 0, 1, size.addresses - 1][random.random_range(0..4)];
+    for server in fast_servers..size.addresses {
+        list.push(Fault::immediate(
+            start,
+            lasts,
+            FaultKind::SlowServer(server, cost),
+        ));
+    }
+    for _ in 0..random.random_range(2..=6) {
+        let at = start + lasts.mul_f64(random.random_range(0.0..1.0));
+        let client = random.random_range(0..size.clients);
+        let burst = FaultKind::Burst(client, random.random_range(5..=BURST_CALLS_MAX));
+        list.push(Fault::immediate(at, Duration::ZERO, burst));
     }
 }
 

@@ -96,6 +96,8 @@ impl FaultInjector {
             }
             FaultKind::Disconnect(server) => self.server(server).drop_connections(),
             FaultKind::PauseServer(server) => self.server(server).set_paused(true),
+            FaultKind::SlowServer(server, cost) => self.server(server).set_command_cost(cost),
+            FaultKind::Burst(client, calls) => self.clients[client].request_burst(calls),
             FaultKind::Crash(server, _) => self.server(server).crash(),
             FaultKind::RestoreBackup(server) => {
                 return HealingContext::Backup(
@@ -192,10 +194,14 @@ impl FaultInjector {
             | FaultKind::Flush(_)
             | FaultKind::RestartBehindProxy(_)
             | FaultKind::KillClient(_)
+            | FaultKind::Burst(..)
             | FaultKind::StepClock(..)
             | FaultKind::SetClockBack(..)
             | FaultKind::DeleteKeys => {}
             FaultKind::PauseServer(server) => self.server(server).set_paused(false),
+            FaultKind::SlowServer(server, _) => {
+                self.server(server).set_command_cost(Duration::ZERO);
+            }
             FaultKind::Crash(server, loss) => {
                 let server = self.server(server);
                 server.restart(match loss {

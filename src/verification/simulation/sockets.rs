@@ -32,6 +32,7 @@ struct ProcessSockets {
     write_count: Arc<Watched<u64>>,
     is_dead: AtomicBool,
     is_paused: AtomicBool,
+    is_full: AtomicBool,
     takeovers: Semaphore,
     open: Mutex<Vec<(usize, Weak<Mutex<Socket>>)>>,
 }
@@ -68,6 +69,7 @@ impl Sockets {
             write_count: sendings,
             is_dead: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
             takeovers: Semaphore::new(TAKEOVERS_MAX),
             open: Mutex::default(),
         }))
@@ -134,6 +136,11 @@ impl Sockets {
             let reader = socket.and_then(|socket| socket.lock().unwrap().reader.take());
             reader.into_iter().for_each(Waker::wake);
         }
+    }
+
+    /// Fills the send buffers of all connections for good, so that no write completes.
+    pub(super) fn fill_send_buffers(&self) {
+        self.0.is_full.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the process writes to any connection.
@@ -322,6 +329,9 @@ impl AsyncWrite for SimStream {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let process = &self.process;
+        if process.is_full.load(Ordering::Relaxed) {
+            return Poll::Pending;
+        }
         let now = process.internet.time().now();
         let is_written = match &mut self.socket.lock().unwrap().state {
             SocketState::Open(end) => end.send(now, buf),

@@ -31,6 +31,8 @@ const SERVED_WITHIN: Duration = Duration::from_secs(60);
 /// limit may already have passed when it starts to acquire. It still needs time to wait for other
 /// clients.
 const HEALED_WAIT_MIN: Duration = Duration::from_secs(3);
+/// How long each call of a burst waits.
+const BURST_WAIT: Duration = Duration::from_secs(1);
 /// How many locks each worker acquires in the calm phase.
 const CALM_LOCKS: usize = 2;
 
@@ -124,6 +126,29 @@ pub(super) async fn run_fault_phase(session: &Session<'_>, random: &mut StdRng) 
         Some(seed) => drop(join(workers, unrenewed_locks::run_workload(session, seed)).await),
         None => drop(workers.await),
     }
+}
+
+/// Requests `calls` locks at once. The bursts of all clients use the same names.
+pub(super) async fn run_burst(session: &Session<'_>, calls: usize) {
+    let Session { world, process, .. } = session;
+    join_all((0..calls).map(async |number| {
+        let kind = world.kinds.all[number % world.kinds.all.len()];
+        let terms = AcquireOptions {
+            max_wait: BURST_WAIT,
+            is_single_attempt: number % 3 == 2,
+            ..session.default_options(session.ttl)
+        };
+        match session
+            .acquire_tracked(kind, &format!("burst{number}"), terms)
+            .await
+        {
+            Ok(holding) => holding.release().await,
+            Err(error) => world
+                .oracle
+                .handle_acquire_failed(process, kind, &error.to_string()),
+        }
+    }))
+    .await;
 }
 
 /// Acquires every lock once, after all faults were healed. The time limits count from the last

@@ -1,0 +1,194 @@
+//! Scenarios for what the attempt limiter must not do: limit a healthy client, outlast an overload,
+//! depend on a future that is not polled, or report a free lock as held.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use futures::poll;
+use tokio::time::sleep;
+
+use super::locks::LockKind;
+use super::open_load::{Call, SECOND, Service};
+use crate::{LockError, NodeFailure, Redlock};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const NODE_TIMEOUT: Duration = Duration::from_millis(250);
+/// A round trip that fits into the node timeout only once, so that any limit refuses some tries.
+const FAR: Duration = Duration::from_millis(150);
+
+fn redlock(service: &Service) -> &Redlock {
+    &service.clients[0].redlock
+}
+
+/// Lets one attempt time out, so that the client allows one attempt at a time.
+async fn start_limit(service: &Service) {
+    let mutex = redlock(service).mutex("timed out").unwrap();
+    let pausing = service.pause_nodes(NODE_TIMEOUT + MILLISECOND * 10);
+    let ((), tried) = join(pausing, mutex.try_lock()).await;
+    assert!(tried.is_err());
+}
+
+/// Returns how many of 200 simultaneous tries for free locks fail.
+async fn failures_in_burst(service: &Arc<Service>) -> usize {
+    let mut call = Call::new(LockKind::Mutex);
+    call.options.is_single_attempt = true;
+    let results = service.burst(call, 200).await;
+    results
+        .iter()
+        .filter(|result| result.error.is_some())
+        .count()
+}
+
+fn is_not_sent(error: &LockError) -> bool {
+    let mut failures = error.votes().unwrap().failures();
+    failures.any(|(_, failure)| *failure == NodeFailure::NotSent)
+        && error.is_retryable()
+        && !error.is_contended()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_lapses_while_the_client_is_idle() {
+    let service = Service::start(1).await;
+    service.add_distance(FAR);
+    start_limit(&service).await;
+    assert!(failures_in_burst(&service).await > 0);
+    sleep(SECOND * 2).await;
+    assert_eq!(failures_in_burst(&service).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_lapses_under_load_although_the_nodes_are_now_further_away() {
+    let service = Service::start(1).await;
+    start_limit(&service).await;
+    Arc::clone(&service).call(Call::new(LockKind::Mutex)).await;
+    service.add_distance(MILLISECOND * 200);
+    let results = service
+        .offer(Call::new(LockKind::Mutex), 50.0, SECOND * 25)
+        .await;
+    assert!(results.iter().all(|result| result.error.is_none()));
+    assert_eq!(failures_in_burst(&service).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_minority_a_blocked_runtime_and_a_short_wait_are_not_overload() {
+    let service = Service::start(1).await;
+    service.add_distance(FAR);
+    let env = &service.clients[0].process.ambient;
+    let blocking = async {
+        sleep(MILLISECOND * 20).await;
+        env.block_runtime();
+        sleep(SECOND / 2).await;
+        env.unblock_runtime();
+    };
+    let mutex = redlock(&service).mutex("blocked").unwrap();
+    let (tried, ()) = join(env.run_pausable(mutex.try_lock()), blocking).await;
+    assert!(tried.is_err());
+    assert_eq!(failures_in_burst(&service).await, 0);
+
+    let hasty = redlock(&service).lock("hasty").max_wait(FAR - MILLISECOND);
+    assert!(hasty.await.is_err());
+    assert_eq!(failures_in_burst(&service).await, 0);
+
+    service.fleet.network.servers()[0].set_paused(true);
+    for _ in 0..5 {
+        assert_eq!(failures_in_burst(&service).await, 0);
+    }
+    assert_eq!(redlock(&service).stats().held_back, 0);
+}
+
+/// The first future has the only permit, and the others are next in line.
+#[tokio::test(start_paused = true)]
+async fn futures_that_are_not_polled_delay_other_locks_by_at_most_a_second() {
+    let service = Service::start(1).await;
+    start_limit(&service).await;
+    let mut parked: Vec<_> = (0..50)
+        .map(|number| redlock(&service).lock(format!("parked:{number}")))
+        .collect();
+    for lock in &mut parked {
+        assert!(poll!(lock).is_pending());
+    }
+    let result = Arc::clone(&service).call(Call::new(LockKind::Mutex)).await;
+    assert_eq!(result.error, None);
+    let waited = result.returned - result.began;
+    assert!(
+        NODE_TIMEOUT < waited && waited < SECOND + NODE_TIMEOUT,
+        "{waited:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_caller_that_is_held_back_or_behind_one_reports_a_free_lock_as_held() {
+    let service = Service::start(1).await;
+    let redlock = redlock(&service);
+    start_limit(&service).await;
+    let mut permit_holder = pin!(redlock.lock("other"));
+    assert!(poll!(&mut permit_holder).is_pending());
+    let wait = |millis| redlock.lock("free").max_wait(MILLISECOND * millis);
+    let mutex = redlock.mutex("free").unwrap();
+    let (waiters, tried) = join(join_all([200, 100, 300].map(wait)), mutex.try_lock()).await;
+    for result in waiters.into_iter().chain([tried]) {
+        let error = result.unwrap_err();
+        assert!(is_not_sent(&error), "{error}");
+    }
+    assert!(redlock.stats().held_back > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_keep_their_order_while_the_first_is_held_back() {
+    let service = Service::start_on_slow_nodes(1).await;
+    start_limit(&service).await;
+    let call = Call::new(LockKind::Mutex);
+    let waiters = async {
+        sleep(MILLISECOND).await;
+        let shared = Call {
+            name: Some("shared"),
+            ..call
+        };
+        service.offer(shared, 1000.0, MILLISECOND * 5).await
+    };
+    let (_, results) = join(service.burst(call, 500), waiters).await;
+    assert!(results[0].returned - results[0].began > SECOND);
+    assert!(
+        results.is_sorted_by_key(|result| result.returned),
+        "{results:?}"
+    );
+}
+
+/// The client's last round was slow, so it expects that an attempt takes longer than this wait.
+#[tokio::test(start_paused = true)]
+async fn a_lone_waiter_gets_a_lock_that_is_released_just_before_its_deadline() {
+    let service = Service::start(1).await;
+    let redlock = redlock(&service);
+    let guard = redlock.lock("job").await.unwrap();
+    let (slow, ()) = join(redlock.lock("slow"), service.pause_nodes(MILLISECOND * 200)).await;
+    drop(slow.unwrap());
+    redlock.coordinator.queues.update(|queues| {
+        queues.mark_wanted_by_others(guard.shared_lease().claim().first_resource());
+    });
+    let releasing = async {
+        sleep(MILLISECOND * 80).await;
+        drop(guard);
+    };
+    let (acquired, ()) = join(redlock.lock("job").max_wait(MILLISECOND * 100), releasing).await;
+    assert!(acquired.is_ok(), "{acquired:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_ends_the_calls_that_are_held_back() {
+    let service = Service::start(1).await;
+    let redlock = redlock(&service);
+    start_limit(&service).await;
+    let mut permit_holder = pin!(redlock.lock("other"));
+    assert!(poll!(&mut permit_holder).is_pending());
+    let began = service.now();
+    let calls = async {
+        let reader = redlock.lock_shared("read");
+        let (waited, tried) = join(reader, redlock.try_lock("tried")).await;
+        assert_eq!(waited.unwrap_err(), LockError::ShutDown);
+        assert_eq!(tried.unwrap_err(), LockError::ShutDown);
+        assert_eq!(service.now(), began);
+    };
+    join(calls, redlock.drain(SECOND)).await;
+}
