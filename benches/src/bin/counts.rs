@@ -201,7 +201,7 @@ fn compare(sides: &BTreeMap<String, Counts>) -> Result<ExitCode, Error> {
             } else {
                 "   MISSED: at most 1.05"
             };
-            is_missed |= ratio > RATIO_MAX;
+            is_missed |= ratio.is_nan() || ratio > RATIO_MAX;
             println!("{side:<18}{name:<18}{before:>10}{count:>10}{ratio:>8.3}{verdict}");
         }
     }
