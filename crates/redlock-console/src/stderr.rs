@@ -11,9 +11,10 @@ use std::time::Duration;
 
 /// The capacity of the writer thread's queue. Further messages are dropped.
 const QUEUE_CAPACITY: usize = 1024;
-/// How long an exiting process waits for a slow reader of stderr. The timeout applies twice: to
-/// waiting for space in the message queue, and to waiting for the queue to be written.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long an exiting process waits for its messages to be written. On an overloaded machine the
+/// writer thread may not run for a while, and the last message is all that cron reports.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause and the number of tries while the message queue is full.
 const FLUSH_PAUSE: Duration = Duration::from_millis(5);
 const FLUSH_TRIES: u32 = 50;
 
@@ -70,7 +71,7 @@ pub fn end_log() {
         .unwrap_or_else(PoisonError::into_inner) = false;
 }
 
-/// Waits up to half a second for the queued messages to be written.
+/// Waits a little over two seconds at most for the queued messages to be written.
 pub fn flush() {
     let (sender, receiver) = sync_channel(1);
     for _ in 0..FLUSH_TRIES {
