@@ -54,6 +54,7 @@ impl Snapshot {
             announced_membership: observation.membership,
             replaced_at: None,
             was_flushed: false,
+            is_flush_harmless: false,
         }
     }
 
@@ -199,6 +200,11 @@ impl Snapshot {
                 before.run == now.run && now.run != UNKNOWN_ID
             };
         }
+        // A client that has not seen the flush recognizes it too: the record is that of a new node,
+        // but clients had used the server process before.
+        view.is_flush_harmless = self.settings.new_nodes == NewNodeAssumption::HoldNoLocks
+            && view.record.is_declared_new
+            && view.record.unused_since.is_none();
         self.views[node.0] = Some(view);
         self.derive_eligibility();
     }

@@ -68,6 +68,10 @@ pub struct NodeView {
     /// Whether this client saw the previous record vanish while the server kept running. This
     /// affects only which cause is reported.
     pub(crate) was_flushed: bool,
+    /// Whether the record dates from a flush, and the user vouches that empty nodes hold no locks
+    /// (`dangerous_no_locks_on_new_nodes`). A flush gives the node a new id, and clients announce
+    /// the former id until they notice. Such memberships are then no reason to refuse a vote.
+    pub(crate) is_flush_harmless: bool,
 }
 
 /// What a node's vote is used for. Acquiring a lock has stricter conditions than renewing one.
@@ -115,6 +119,9 @@ impl RestartGuard {
     /// - No client uses a different server in place of the node. Grants also wait until the leases
     ///   of such a client have expired.
     /// - For grants, the node has lost no lease that may still be valid.
+    ///
+    /// After a [harmless flush](NodeView::is_flush_harmless), the node's new id need not be
+    /// announced yet, and does not count as a different server.
     pub(crate) fn eligibility(
         self,
         node: usize,
@@ -154,7 +161,9 @@ impl RestartGuard {
                     .then_some(MembershipRefusal::Conflict)
             });
         let from = quarantine.map_or(Moment::default(), |quarantine| quarantine.until);
-        let until = if refusal.is_none() && is_announced_to_all(node, known) {
+        let is_announced = is_announced_to_all(node, known)
+            || own.is_flush_harmless && !own.announced_membership.is_empty();
+        let until = if refusal.is_none() && is_announced {
             own.expiry(self.max_ttl)
         } else {
             Moment::default()
@@ -360,7 +369,8 @@ impl EligibilityCheck<'_> {
     fn replacement_quarantine(&self, span: Duration) -> Option<Quarantine> {
         let own = self.own;
         let by_us = own.replaced_at.map(|at| at + span);
-        let by_others = self.other_nodes().filter_map(|other| {
+        let peers = self.other_nodes().filter(|_| !own.is_flush_harmless);
+        let by_others = peers.filter_map(|other| {
             let last = self
                 .memberships_without_node(other)
                 .map(|used| used.last_announced)

@@ -25,6 +25,7 @@ impl NodeView {
             replaced_at: None,
             was_flushed: false,
             backdated_by: Duration::ZERO,
+            is_flush_harmless: false,
         }
     }
 }

@@ -416,6 +416,83 @@ fn a_clients_own_earlier_lists_do_not_conflict_after_all_nodes_are_flushed() {
     assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
 }
 
+fn client_assuming(new_nodes: NewNodeAssumption, nodes: usize, now: Moment) -> Client {
+    let settings = EligibilitySettings {
+        new_nodes,
+        ..settings(nodes)
+    };
+    Client::new(settings, now)
+}
+
+/// Flushes all nodes under a running client with `dangerous_no_locks_on_new_nodes`. Calls `check`
+/// with that client and the servers after each observation, for every order of four observations.
+fn for_each_state_after_a_flush<const N: usize>(check: impl Fn(&Client, &[Server; N])) {
+    let mut servers = std::array::from_fn(|i| Server::declared_new(i as u64 + 1));
+    let mut client = client_assuming(NewNodeAssumption::HoldNoLocks, N, at(0));
+    client.observe_all(&mut servers, at(0));
+    servers.iter_mut().for_each(Server::flush);
+    let mut states = vec![(client, servers)];
+    for _ in 0..4 {
+        for state in std::mem::take(&mut states) {
+            for node in 0..N {
+                let (mut client, mut servers) = state.clone();
+                let _ = client.observe(node, &mut servers[node], at(1));
+                check(&client, &servers);
+                states.push((client, servers));
+            }
+        }
+    }
+}
+
+/// The bugs: a client that had seen the new id `x` of the first node announced `2 of b c x` to it,
+/// so the other nodes' new ids looked like replacements of `b` and `c`. And a node did not vote
+/// until its new id was announced.
+#[test]
+fn a_flush_never_costs_a_vote_if_empty_nodes_are_assumed_lock_free() {
+    for_each_state_after_a_flush::<1>(|running, _| assert_eq!(running.refusal(0, at(1)), None));
+    for_each_state_after_a_flush::<3>(|running, servers| {
+        let mut later = client_assuming(NewNodeAssumption::HoldNoLocks, 3, at(1));
+        later.observe_all(&mut servers.clone(), at(1));
+        for node in 0..3 {
+            assert_eq!(running.refusal(node, at(1)), None);
+            assert_eq!(later.refusal(node, at(1)), None);
+        }
+    });
+}
+
+/// The records are those of a client with the setting, which declares the flushed nodes new.
+#[test]
+fn a_flush_is_never_harmless_for_a_client_without_the_assumption() {
+    for_each_state_after_a_flush::<3>(|_, servers| {
+        let mut client = client_assuming(NewNodeAssumption::Unknown, 3, at(1));
+        client.observe_all(&mut servers.clone(), at(1));
+        let mut views = client.snapshot().views().iter().flatten();
+        assert!(views.all(|view| !view.is_flush_harmless));
+    });
+}
+
+/// A client with `2 of a b c` may hold a lock on `b` and `c` when another client arrives with
+/// `2 of a x y`. The servers `x` and `y` are empty and declared new.
+#[test]
+fn other_servers_in_a_list_vote_at_once_only_if_flushed_and_assumed_lock_free() {
+    for (new_nodes, looks_unused, counts) in [
+        (NewNodeAssumption::Unknown, true, false),
+        (NewNodeAssumption::Unknown, false, false),
+        (NewNodeAssumption::HoldNoLocks, true, false),
+        (NewNodeAssumption::HoldNoLocks, false, true),
+    ] {
+        let (_, mut servers) = running::<3>();
+        for (node, id) in [(1, 8), (2, 9)] {
+            servers[node] = Server::declared_new(id);
+            servers[node].storage.looks_unused = looks_unused;
+        }
+        let mut client = client_assuming(new_nodes, 3, at(1));
+        client.observe_all(&mut servers, at(1));
+        let found = [1, 2].map(|node| client.grant_counts(node, at(1)));
+        assert_eq!(found, [counts; 2], "{new_nodes:?} {looks_unused}");
+    }
+}
+
 #[test]
 fn a_later_client_with_other_nodes_is_warned_once() {
     let (mut first, mut servers) = running::<3>();
