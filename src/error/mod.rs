@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::Quorum;
+use crate::types::QuarantineCause;
 
 pub use advice::FailureCause;
 pub use node::{NodeFailure, TlsCause};
@@ -27,6 +28,12 @@ pub use tick::TickError;
 const RETRY_AFTER_CONTENTION: Duration = Duration::from_secs(1);
 /// The suggested retry delay after an outage. A node takes about this long to restart.
 const RETRY_AFTER_OUTAGE: Duration = Duration::from_secs(5);
+
+/// The remedies for a quarantine of nodes that may be new or flushed. The nodes may equally have
+/// crashed, so the text must not recommend the setting to an operator.
+const NEW_NODES_HINT: &str = "; call `Redlock::ready` to wait until the quarantine is over; only in \
+    tests, set `dangerous_no_locks_on_new_nodes` for a server that the test starts or flushes (in \
+    production it lets two clients hold one lock)";
 
 /// One node's vote in one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -92,6 +99,44 @@ impl Votes {
             .filter(|(_, vote)| **vote == NodeVote::Denied)
             .map(|(node, _)| node)
     }
+
+    /// The time until enough nodes have left quarantine to form a quorum. `None` if quarantines are
+    /// not what prevents a quorum.
+    fn quarantine(&self) -> Option<Duration> {
+        // Find the shortest wait after which a quorum can vote. A node that did not fail needs no
+        // wait, and a quarantined node needs the rest of its quarantine.
+        let left = self
+            .quorum
+            .highest_reached_by_quorum(|node| match &self.nodes.get(node.0)?.1 {
+                NodeVote::Unknown(failure) => failure.quarantine().map(Reverse),
+                NodeVote::Granted | NodeVote::Denied | NodeVote::NotAwaited => {
+                    Some(Reverse(Duration::ZERO))
+                }
+            });
+        let Reverse(left) = left?;
+        Some(left).filter(|left| !left.is_zero())
+    }
+
+    /// Returns [`NEW_NODES_HINT`] if all that prevents a quorum is the quarantine of nodes that may
+    /// be new or flushed. Returns an empty text otherwise.
+    fn new_nodes_hint(&self) -> &'static str {
+        use QuarantineCause::{DurabilityUnknown, Flushed, NewOrWiped, NotDurable};
+
+        let may_be_new = self.failures().all(|(_, failure)| {
+            matches!(
+                failure,
+                NodeFailure::Quarantined {
+                    cause: NewOrWiped | NotDurable | DurabilityUnknown | Flushed,
+                    ..
+                }
+            )
+        });
+        if may_be_new && self.quarantine().is_some() {
+            NEW_NODES_HINT
+        } else {
+            ""
+        }
+    }
 }
 
 impl fmt::Display for Votes {
@@ -117,7 +162,8 @@ impl fmt::Display for Votes {
 
 impl fmt::Debug for Votes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[{self}]")
+        // A failed `unwrap` prints this form.
+        write!(f, "[{self}]{}", self.new_nodes_hint())
     }
 }
 
@@ -211,8 +257,14 @@ pub enum LockError {
         taken: Vec<Taken>,
     },
     /// Too few nodes replied with a vote that counts. This client cannot acquire locks until a
-    /// quorum is back; check the nodes and the network.
-    #[error("no quorum for {resource:?}: {} must answer ({votes})", votes.quorum)]
+    /// quorum is back; check the nodes and the network. On new servers, this is the error of
+    /// [`try_lock`](crate::Redlock::try_lock) until their quarantine is over: wait for that with
+    /// [`ready`](crate::Redlock::ready).
+    #[error(
+        "no quorum for {resource:?}: {} must answer ({votes}){}",
+        votes.quorum,
+        votes.new_nodes_hint()
+    )]
     NoQuorum {
         /// The resource.
         resource: String,
@@ -368,19 +420,7 @@ impl LockError {
         if !matches!(self.reason(), Self::NoQuorum { .. } | Self::NotReady(_)) {
             return None;
         }
-        let votes = self.votes()?;
-        // Find the shortest wait after which a quorum can vote. A node that did not fail needs no
-        // wait, and a quarantined node needs the rest of its quarantine.
-        let left = votes
-            .quorum
-            .highest_reached_by_quorum(|node| match &votes.nodes[node.0].1 {
-                NodeVote::Unknown(failure) => failure.quarantine().map(Reverse),
-                NodeVote::Granted | NodeVote::Denied | NodeVote::NotAwaited => {
-                    Some(Reverse(Duration::ZERO))
-                }
-            });
-        let Reverse(left) = left?;
-        Some(left).filter(|left| !left.is_zero())
+        self.votes()?.quarantine()
     }
 
     /// The underlying error: for [`LockError::Timeout`], the error of the last attempt; otherwise

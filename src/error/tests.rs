@@ -182,3 +182,35 @@ fn no_quorum_error_reports_the_time_until_ending_quarantines_restore_a_quorum() 
         );
     }
 }
+
+#[test]
+fn the_setting_for_tests_is_named_only_if_nodes_that_may_be_new_prevent_a_quorum() {
+    use QuarantineCause::{Flushed, NotDurable, Restarted, RolledBack};
+
+    let quarantined = |cause| {
+        let left = Duration::from_secs(9);
+        NodeVote::Unknown(NodeFailure::Quarantined { left, cause })
+    };
+    let down = || NodeVote::Unknown(NodeFailure::Loading);
+    for (votes, is_named) in [
+        ([NotDurable; 3].map(quarantined), true),
+        ([Flushed; 3].map(quarantined), true),
+        ([Restarted; 3].map(quarantined), false),
+        ([RolledBack; 3].map(quarantined), false),
+        ([quarantined(NotDurable), down(), NodeVote::Granted], false),
+        (
+            [quarantined(Flushed), NodeVote::Denied, NodeVote::Denied],
+            false,
+        ),
+    ] {
+        let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
+        let error = LockError::NoQuorum {
+            resource: "job".to_owned(),
+            needed: 2,
+            votes: Votes::new(quorum, votes.map(|vote| ("node".into(), vote))),
+        };
+        for printed in [format!("{error}"), format!("{error:?}")] {
+            assert_eq!(printed.contains("dangerous_"), is_named, "{printed}");
+        }
+    }
+}

@@ -59,6 +59,7 @@ mod stats;
 mod stress;
 mod support;
 mod surveys;
+mod test_suites;
 #[cfg(feature = "tls")]
 mod tls;
 mod token_lock;
