@@ -112,3 +112,17 @@ fn unreachable_nodes_are_reported_and_proposals_need_a_quorum() {
     let refused = "…Connection refused…Connection refused…";
     scene.run(TUNE).prints(69, "").tells(69, refused);
 }
+
+/// The bug: the timeouts of a distant node were lowered to suit the nodes that were up.
+#[test]
+fn no_timeout_is_lowered_while_a_node_is_unmeasured() {
+    let scene = Scene::new(3);
+    scene.kill(&[0]);
+    let timeouts = "node_timeout = \"30s\"\nconnect_timeout = \"10m\"\nttl = \"10m\"\n";
+    scene.write("redlock.toml", format!("{timeouts}max_ttl = \"10m\"\n"));
+    let tune = format!("redlock {TUNE} --write=redlock.toml");
+    let line = format!("exec env -u REDLOCK_NODE_TIMEOUT -u REDLOCK_CONNECT_TIMEOUT {tune}");
+    let ended = scene.shell(&line).finish();
+    ended.prints(0, "…was not measured…");
+    assert_like(&scene.read("redlock.toml"), &format!("{timeouts}…"));
+}

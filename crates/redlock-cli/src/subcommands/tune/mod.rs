@@ -41,7 +41,8 @@ Measure the nodes and recommend settings
 Run this on a host of your clients, so that it measures the same network. The command measures \
 the latency of votes, by writing to a key of its own, and the clock drift of each node. For each \
 setting, it prints the current value, a proposal, the reason and the cost. It also compares the \
-possible quorum sizes. It proposes a change only if the current value is unsafe or wasteful.
+possible quorum sizes. It proposes a change only if the current value is unsafe or wasteful, and \
+lowers no timeout while a node is unmeasured.
 
 The slowest few samples are ignored, so that a single pause does not change a proposal. A short \
 measurement therefore misses rare delays. Before you rely on the result, measure for longer and \

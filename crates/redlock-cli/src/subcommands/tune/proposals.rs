@@ -72,13 +72,17 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         .iter()
         .filter_map(min_rate_difference)
         .fold(0.0, f64::max);
+    let unmeasured = nodes
+        .iter()
+        .find(|node| node.vote_latency_samples().is_empty());
 
     let mut proposals = Proposals {
         settings,
+        unmeasured: unmeasured.map(|node| &*node.name),
         list: Vec::new(),
     };
     let in_use = settings.node_timeout();
-    let node_timeout = proposals.add(
+    let node_timeout = proposals.add_timeout(
         (
             "node_timeout",
             in_use,
@@ -93,7 +97,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         },
     );
     let in_use = duration_setting(settings, "connect_timeout");
-    proposals.add(
+    proposals.add_timeout(
         (
             "connect_timeout",
             in_use,
@@ -110,7 +114,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let in_use = settings.ttl();
     let shortest = rules::shortest_ttl(node_timeout, of_quorum);
     let verdict = rules::judge_ttl(in_use, shortest);
-    let ttl = proposals.add(
+    let ttl = proposals.add_timeout(
         ("ttl", in_use, verdict),
         ttl_reason(shortest, of_quorum, verdict),
         |value| {
@@ -248,10 +252,27 @@ fn to_percent(share: f64) -> f64 {
 
 struct Proposals<'a> {
     settings: &'a Settings,
+    /// The name of a node whose latency is unknown.
+    unmeasured: Option<&'a str>,
     list: Vec<Proposal>,
 }
 
 impl Proposals<'_> {
+    /// Like [`add`](Self::add), for a setting that must cover the latency of the slowest node. It is
+    /// not lowered while a node is unmeasured, because that node may be the slowest.
+    fn add_timeout(
+        &mut self,
+        (setting, in_use, verdict): (&'static str, Duration, Verdict<Duration>),
+        reason: String,
+        cost: impl FnOnce(Duration) -> String,
+    ) -> Duration {
+        let (Verdict::Wasteful(_), Some(node)) = (verdict, self.unmeasured) else {
+            return self.add((setting, in_use, verdict), reason, cost);
+        };
+        let reason = format!("{node} was not measured, and may need this much time");
+        self.add((setting, in_use, Verdict::Keep), reason, cost)
+    }
+
     /// Adds a setting with its current value and its verdict. Returns the recommended value, on
     /// which later proposals build.
     fn add<T: Copy + Into<Value>>(

@@ -21,7 +21,10 @@ pub(super) fn as_text(
     for node in nodes.iter().filter(|node| node.measured.is_none()) {
         let why = node.survey_failure.as_ref().map(ToString::to_string);
         let why = why.unwrap_or_else(|| "no answer".to_owned());
-        let message = format!("{}: {why}; the proposals below ignore this node", node.name);
+        let message = format!(
+            "{}: {why}; the proposals below ignore this node, and lower no timeout",
+            node.name
+        );
         let _ = write!(
             text,
             "\n{}",
