@@ -172,9 +172,11 @@ impl Aimer {
             return AimStep::Wait;
         };
         let locks = &log.service.locks;
+        let deadline = log.began_at + nanos(self.deadline(fault));
         let target = locks
             .open_holds(now)
             .filter(|hold| hold.lock.contains(&fault.aim.lock))
+            .filter(|hold| is_target(&fault.aim, hold, deadline))
             .filter(|hold| is_free(hold.instance, fault.fault))
             .map(|hold| (self.moment_to_hit(fault, hold, locks, now), hold))
             .min_by_key(|(moment, hold)| (*moment, self.time_spent_on(&hold.lock)));
@@ -212,7 +214,8 @@ impl Aimer {
         let index = (*first..log.faults.len()).find(|at| log.faults[*at].origin == fault.origin)?;
         let applied = &log.faults[index];
         let Some(healed_at) = applied.healed_at else {
-            let due_at = healing_time(fault, applied, log);
+            let deadline = log.began_at + nanos(self.deadline(fault));
+            let due_at = healing_time(fault, applied, log, deadline);
             self.heals_at = Some(due_at).filter(|at| *at > now);
             return (now >= due_at).then_some(index);
         };
@@ -290,9 +293,33 @@ impl Aimer {
     }
 }
 
+/// Whether a fault that is healed by `deadline` can do with `hold` what `aim` says. A fault that
+/// waits for the next holder needs a key that expires in time, and that its holder still relies on.
+fn is_target(aim: &Aim, hold: &ObservedHold, deadline: u64) -> bool {
+    aim.until == Until::Elapsed || hold.until <= deadline && !hold.is_left
+}
+
+/// Returns a hold that a fault with this aim has skipped because of its TTL.
+pub(crate) fn skipped_hold<'a>(
+    log: &'a RunLog,
+    scenario: &Scenario,
+    aim: &Aim,
+) -> Option<&'a ObservedHold> {
+    let end = log.began_at + nanos(fault_phase_end(scenario.duration));
+    let deadline = end + nanos(OVERTIME);
+    let holds = log.service.locks.holds().iter();
+    holds
+        .take_while(|hold| hold.from < end)
+        .filter(|hold| aim.until != Until::Elapsed && hold.lock.contains(&aim.lock))
+        .find(|hold| hold.is_left || nanos(hold.ttl) > deadline - hold.from)
+}
+
 /// Returns when an aimed fault is to be healed, by what is known so far.
-fn healing_time(fault: &AimedFault, applied: &AppliedFault, log: &RunLog) -> u64 {
-    let Some(hit) = log.hit_by(applied) else {
+fn healing_time(fault: &AimedFault, applied: &AppliedFault, log: &RunLog, deadline: u64) -> u64 {
+    // The victim may have prolonged its key just before the fault took effect.
+    let hit = log.hit_by(applied);
+    let hit = hit.filter(|hit| is_target(&fault.aim, hit.hold, deadline));
+    let Some(hit) = hit else {
         return applied.applied_at + nanos(SETTLE_TIME);
     };
     match (fault.aim.until, hit.successor) {

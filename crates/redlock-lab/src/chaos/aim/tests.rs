@@ -223,3 +223,51 @@ fn a_fault_stays_pending_after_the_fault_phase_only_if_it_never_hit_a_holder() {
     scene.poll(72_000);
     assert!(scene.aimer.is_idle());
 }
+
+/// The bug: the first pause waited for a periodic job's claim to expire, until the run was over.
+#[test]
+fn a_fault_that_waits_for_a_successor_skips_keys_that_are_left_or_outlast_the_run() {
+    for (commands, is_skipped) in [
+        (&["SET k token NX PX 86400000"][..], true),
+        (&["SET k token NX PX 500", "PEXPIRE k 180000"], true),
+        (&["SET k token NX PX 500", "PEXPIRE k 30000"], true),
+        (&["SET k token NX PX 30000"], false),
+        // A leader renews its lock.
+        (&["SET k token NX PX 500", "PEXPIRE k 500"], false),
+        // The holders of this lock extend it, and release it.
+        (&["SET a token NX PX 500", "PEXPIRE a 30000"], false),
+    ] {
+        for until in [Until::Taken, Until::Elapsed] {
+            let mut scene = Scene::new();
+            scene.aimer.planned[0].aim.until = until;
+            for line in commands {
+                run(&mut scene.log.service.locks, &[0], Some(0), 1000, line);
+            }
+            let is_skipped = is_skipped && until == Until::Taken;
+            let aim = &scene.aimer.planned[0].aim;
+            let scenario = Scenario::of_text("about = 'x'\nduration = '60s'");
+            let reported = skipped_hold(&scene.log, &scenario, aim);
+            assert_eq!(reported.is_some(), is_skipped, "{commands:?}");
+            assert_eq!(
+                scene.poll(1000) == AimStep::Wait,
+                is_skipped,
+                "{commands:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_fault_is_healed_and_retried_if_its_victim_has_just_left_the_key() {
+    let mut scene = Scene::new();
+    scene.take(0, "tick:1", 1000);
+    scene.apply(1000);
+    let leave = "PEXPIRE tick:1 180000";
+    run(&mut scene.log.service.locks, &[0], Some(0), 1001, leave);
+    assert!(scene.heals(1050));
+    // The next claim is skipped even before it is left.
+    scene.take(0, "tick:2", 1060);
+    assert_eq!(scene.poll(1061), AimStep::Wait);
+    scene.take(1, "a", 1100);
+    assert_eq!(scene.apply(1101), 1);
+}

@@ -100,7 +100,7 @@ fn why_untested(log: &RunLog, scenario: &Scenario, number: usize, fault: &Fault)
         && at < end.min(ran)
     {
         // A service without any lock is reported once, and not for each fault.
-        let why = why_aim_missed(log, number, aim);
+        let why = why_aim_missed(log, scenario, number, aim);
         let why = why.filter(|_| !log.service.locks.holds().is_empty());
         return why.map(|why| format!("{what} {why}"));
     }

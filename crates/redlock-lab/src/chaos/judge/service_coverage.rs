@@ -1,8 +1,10 @@
 //! The coverage check for the user's service. A run says nothing about a service that took no lock,
 //! or that no fault has hit while it held one.
 
+use redlock_console::output::short;
 use redlock_testing::Clients;
 
+use super::super::aim::skipped_hold;
 use super::super::plan::FaultAction;
 use super::super::run_log::{AppliedFault, RunLog};
 use super::super::scenario::{Aim, FaultKind, Scenario, Until};
@@ -40,28 +42,46 @@ pub(super) fn describe_untested_service(log: &RunLog, scenario: &Scenario) -> Ve
 
 /// Explains why the aimed fault with this index in the scenario does not count as tested, as a
 /// phrase about the fault. Returns `None` if it has done what the scenario says at least once.
-pub(super) fn why_aim_missed(log: &RunLog, number: usize, aim: &Aim) -> Option<String> {
+pub(super) fn why_aim_missed(
+    log: &RunLog,
+    scenario: &Scenario,
+    number: usize,
+    aim: &Aim,
+) -> Option<String> {
     let is_own = |hit: &Hit<'_>| hit.fault.origin.scheduled_fault() == Some(number);
     let hits: Vec<Hit<'_>> = log.hits().filter(is_own).collect();
-    if hits.is_empty() {
-        return Some(match aim.lock.as_str() {
-            "" => "never hit an instance while it held a lock".to_owned(),
-            lock => format!("never hit an instance while it held a lock with {lock:?} in its name"),
-        });
-    }
-    if aim.until == Until::Elapsed || hits.iter().any(Hit::was_taken_over) {
+    if hits
+        .iter()
+        .any(|hit| aim.until == Until::Elapsed || hit.was_taken_over())
+    {
         return None;
     }
-    let advice = match log.service.instances.len() {
-        1 => "that needs --instances 2 or more",
-        _ => {
-            "the instances must contend for the same locks, and the run must be longer than the \
-             TTL"
-        }
+    let mut why = if !hits.is_empty() {
+        let advice = match log.service.instances.len() {
+            1 => "that needs --instances 2 or more",
+            _ => {
+                "the instances must contend for the same locks, and the run must be longer than \
+                 the TTL"
+            }
+        };
+        format!("hit a holder, but no other instance acquired its lock during the fault: {advice}")
+    } else if aim.lock.is_empty() {
+        "never hit an instance while it held a lock".to_owned()
+    } else {
+        format!(
+            "never hit an instance while it held a lock with {:?} in its name",
+            aim.lock
+        )
     };
-    Some(format!(
-        "hit a holder, but no other instance acquired its lock during the fault: {advice}"
-    ))
+    if let Some(hold) = skipped_hold(log, scenario, aim) {
+        why += &format!(
+            "; it does not wait for {} to expire, whose TTL is {}: give your locks a short TTL, \
+             and run a scheduled job every second",
+            hold.lock.escape_debug(),
+            short(hold.ttl),
+        );
+    }
+    Some(why)
 }
 
 fn why_no_lock(log: &RunLog) -> String {

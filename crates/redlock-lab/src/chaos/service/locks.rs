@@ -6,7 +6,7 @@
 //! about a millisecond, or misjudge an attempt at the moment of an expiry. Holds therefore aim
 //! faults and show progress over seconds, but are never evidence of two holders.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -43,6 +43,12 @@ pub(crate) struct ObservedHold {
     /// When the lock was released. Otherwise when it expires, which may be in the future.
     pub(crate) until: u64,
     pub(crate) is_released: bool,
+    /// The TTL of the latest renewal, or else of the acquisition.
+    pub(crate) ttl: Duration,
+    /// Whether the key seems to be one that its holder leaves to expire, such as a periodic job's
+    /// claim of a tick. Nobody has ever released this lock, and a holder has more than doubled the
+    /// TTL of a lock of its [group](group_of).
+    pub(crate) is_left: bool,
     /// When a new process replaced the killed holder, whose keys had not expired yet.
     pub(crate) orphaned_at: Option<u64>,
 }
@@ -68,6 +74,8 @@ pub(crate) struct ObservedLocks {
     last_lengths: BTreeMap<String, VecDeque<Duration>>,
     /// The length of the hold that was released last, of any lock.
     last_length: Option<Duration>,
+    /// The groups of the keys that [were left](ObservedHold::is_left).
+    left_groups: BTreeSet<String>,
     latest_report: u64,
 }
 
@@ -103,6 +111,16 @@ enum Change<'a> {
     Delete,
     /// Deletes the key if it has this value.
     DeleteIf(&'a str),
+}
+
+impl Change<'_> {
+    /// Returns the TTL that the command sets; zero if it sets none.
+    fn ttl(self) -> Duration {
+        match self {
+            Self::Attempt(ttl, _) | Self::Renew(ttl, _) | Self::AddReader(ttl) => ttl,
+            Self::RemoveReader | Self::Delete | Self::DeleteIf(_) => Duration::ZERO,
+        }
+    }
 }
 
 impl ObservedLocks {
@@ -155,7 +173,8 @@ impl ObservedLocks {
     /// Returns the locks that an instance has released, or holds at `now`. A lock may occur twice.
     pub(crate) fn known_locks(&self, now: u64) -> impl Iterator<Item = &str> {
         let released = self.last_lengths.keys().map(String::as_str);
-        released.chain(self.open_holds(now).map(|hold| hold.lock.as_str()))
+        let held = self.open_holds(now).filter(|hold| !hold.is_left);
+        released.chain(held.map(|hold| hold.lock.as_str()))
     }
 
     /// Removes the locks whose keys have expired from the model. Some services never delete their
@@ -224,7 +243,18 @@ impl ObservedLocks {
             let latest = state.holds.get(&instance);
             let latest = latest.map(|index| &mut self.holds[*index]);
             match latest.filter(|hold| hold.until > now) {
-                Some(hold) if expiry > now => hold.until = expiry,
+                Some(hold) if expiry > now => {
+                    hold.until = expiry;
+                    if let Change::Renew(ttl, _) = change
+                        && owner == Some(instance)
+                    {
+                        if ttl / 2 > hold.ttl && !self.last_lengths.contains_key(lock) {
+                            hold.is_left = true;
+                            self.left_groups.insert(group_of(lock));
+                        }
+                        hold.ttl = ttl;
+                    }
+                }
                 Some(hold) => {
                     hold.until = now;
                     hold.is_released = matches!(
@@ -247,6 +277,9 @@ impl ObservedLocks {
                         from: now,
                         until: expiry,
                         is_released: false,
+                        ttl: change.ttl(),
+                        is_left: !self.last_lengths.contains_key(lock)
+                            && self.left_groups.contains(&group_of(lock)),
                         orphaned_at: None,
                     });
                 }
