@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use redlock_console::output::percentile;
+
 use super::super::plan::FaultAction;
 use super::super::run_log::RunLog;
 use super::super::scenario::ClientFault;
@@ -13,6 +15,11 @@ use super::{Availability, Guarantees, nanos};
 /// In steady use, one process acquires and releases a lock in at least this many different seconds.
 /// A leader does not release its lock, and a migration runs once in each process.
 const STEADY_SECONDS: usize = 3;
+/// A process that rests for this long after a release, and then locks again, has a recurring task.
+/// The steps of a migration follow each other more closely.
+const REST_MIN: Duration = Duration::from_secs(1);
+/// Locks that one instance releases within this time are taken to belong to the same task.
+const JOINT_RELEASE: Duration = Duration::from_millis(250);
 /// How long after a pause or a partition the delayed commands of an instance reach the nodes.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
@@ -85,6 +92,10 @@ impl Process {
             earlier_kills: kills.filter(|fault| fault.at < time).count(),
         }
     }
+
+    fn was_killed(instance: usize, period: &Range<u64>, log: &RunLog) -> bool {
+        Self::at(period.start, instance, log) != Self::at(period.end, instance, log)
+    }
 }
 
 impl<'a> Usage<'a> {
@@ -101,14 +112,55 @@ impl<'a> Usage<'a> {
             .map(|hold| length_of(&(hold.from..hold.until)))
     }
 
+    /// Returns how long a task usually works once it has both one of these locks and one of `other`.
+    /// Returns `None` unless most overlapping holds of one instance end together, because the holds
+    /// of separate tasks overlap too.
+    pub(super) fn work_together_with(&self, other: &Self) -> Option<Duration> {
+        let mut overlaps = 0;
+        let mut lengths = Vec::new();
+        for ours in self.released() {
+            for theirs in other.released() {
+                let both = ours.from.max(theirs.from)..ours.until.min(theirs.until);
+                if ours.instance != theirs.instance || both.is_empty() || ours.lock == theirs.lock {
+                    continue;
+                }
+                overlaps += 1;
+                if ours.until.abs_diff(theirs.until) <= nanos(JOINT_RELEASE) {
+                    lengths.push(length_of(&both));
+                }
+            }
+        }
+        let is_one_task = lengths.len() > overlaps / 2;
+        percentile(lengths, 75).filter(|_| is_one_task)
+    }
+
+    /// Returns the longest interval at which one process has used these locks repeatedly, or `None`
+    /// if no process has. After a release, such a process came back after a rest, or it lost its
+    /// next hold and never tried again. A migration does neither.
+    pub(super) fn repeat_interval(&self, log: &RunLog) -> Option<Duration> {
+        let intervals = self.released().filter_map(|hold| {
+            let later = &self.holds[self.holds.partition_point(|one| one.from < hold.until)..];
+            let mut own = later.iter().filter(|one| one.instance == hold.instance);
+            let next = own.next()?;
+            let rest = hold.until..hold.until + nanos(REST_MIN);
+            let waits = log.service.locks.waits(&next.lock, rest.clone());
+            let has_rested =
+                next.from >= rest.end && waits.iter().all(|wait| wait.instance != hold.instance);
+            let has_given_up = !next.is_released && own.next().is_none();
+            let period = hold.from..next.from;
+            let is_repeated = has_rested || has_given_up;
+            (is_repeated && !Process::was_killed(hold.instance, &period, log))
+                .then(|| length_of(&period))
+        });
+        intervals.max()
+    }
+
     /// Returns the periods from each acquisition to the next, except those that a restart has
     /// ended. A restart revives a dead worker, so such a period may have been a stall.
     pub(super) fn intervals(&self, log: &RunLog) -> impl Iterator<Item = Range<u64>> {
         self.holds.windows(2).filter_map(move |pair| {
             let period = pair[0].from..pair[1].from;
-            let instance = pair[1].instance;
-            let before = Process::at(period.start, instance, log);
-            (before == Process::at(period.end, instance, log)).then_some(period)
+            (!Process::was_killed(pair[1].instance, &period, log)).then_some(period)
         })
     }
 

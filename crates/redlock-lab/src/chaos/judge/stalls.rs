@@ -1,9 +1,8 @@
 //! The search for stalls of the user's service in the recovery period, which follows the faults.
 //!
-//! Only locks in steady use can stall, and each is compared with its own past. A leader that keeps
-//! its lock and a job that runs rarely are therefore no stalls.
+//! Only locks that a process uses repeatedly can stall, and each is compared with its own past. A
+//! leader that keeps its lock and a job that runs rarely are therefore no stalls.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -27,6 +26,9 @@ const PROLONGATION_MAX: u32 = 3;
 const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
 /// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's holds.
 /// The median would not do, because most holds of such a service may be deadlocked.
+///
+/// The nodes do not show which task of an instance waits. Without this factor, slow workers that
+/// each take one lock would look like a deadlock whenever two instances have one lock each.
 const DEADLOCK_FACTOR: u32 = 10;
 
 /// A stall is not blamed on the service if the tool's own clients could not lock for this share of
@@ -161,18 +163,18 @@ impl<'a> Recovery<'a> {
         blocked.chain(idle).collect()
     }
 
-    /// Returns the last hold of locks in steady use, if it began suspiciously long ago.
+    /// Returns the last hold of these locks, if it began suspiciously long ago.
     fn overdue_hold(&self, usage: &Usage<'a>) -> Option<&'a ObservedHold> {
         let last = *usage.holds.last()?;
         // The key of a killed holder rightly blocks its lock for a TTL.
         let is_orphan =
             last.orphaned_at.is_some() && last.until + nanos(SUSPICIOUS) > self.period.end;
         let is_overdue = length_of(&(last.from..self.period.end)) >= SUSPICIOUS;
-        (is_overdue && !is_orphan && usage.is_steady()).then_some(last)
+        (is_overdue && !is_orphan).then_some(last)
     }
 
     fn blocked(&self, lock: &Usage<'a>) -> Option<Suspect> {
-        let last = self.overdue_hold(lock)?;
+        let last = self.overdue_hold(lock).filter(|_| lock.is_steady())?;
         let period = last.from..self.period.end;
         let judged = self.clip(&period);
         let waits = self.log.service.locks.waits(&last.lock, judged.clone());
@@ -204,31 +206,39 @@ impl<'a> Recovery<'a> {
             return None;
         }
         let last = self.overdue_hold(group)?;
+        let (since, interval) = if group.is_steady() {
+            (last.from, Duration::ZERO)
+        } else {
+            // These locks may be a leader's, so they are idle only while nobody holds them.
+            let free_since = group.holds.iter().map(|hold| hold.until).max();
+            let free_since = free_since.filter(|time| *time < self.period.end)?;
+            (free_since, group.repeat_interval(self.log)?)
+        };
         let text = format!(
             "the service used {} steadily, but stopped at {} although it is still running: look \
              for a worker that hangs or has ended on an error, or pass --finite-work if its work \
              has run out",
             group.name().escape_debug(),
-            self.format_time(last.from),
+            self.format_time(since),
         );
-        let period = last.from..self.period.end;
+        let intervals = group.intervals(self.log).map(|one| length_of(&one));
         Some(Suspect {
             stall: Stall {
                 kind: StallKind::Idle,
-                period,
+                period: since..self.period.end,
                 text,
             },
-            precedent: group.intervals(self.log).map(|one| length_of(&one)).max()?,
+            precedent: intervals.fold(interval, Duration::max),
         })
     }
 
     /// Finds overlong holds at the same time, each of whose holders waits for another of the locks.
     fn first_deadlock(&self) -> Option<Stall> {
-        let overlong = self.overlong_holds();
-        overlong.iter().find_map(|latest| {
+        let long = self.long_holds();
+        long.iter().find_map(|latest| {
             let start = latest.from.max(self.period.start);
             let end = start + nanos(DEADLOCK_MIN);
-            let mut cycle = overlong.clone();
+            let mut cycle = long.clone();
             cycle.retain(|hold| hold.from <= start && end <= hold.until);
             // Each round removes the holders that wait for none of the remaining locks.
             for _ in 0..cycle.len() {
@@ -259,41 +269,52 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the holds of the recovery period that are long enough for a deadlock.
-    fn overlong_holds(&self) -> Vec<&'a ObservedHold> {
-        let mut limits = BTreeMap::new();
-        for (name, group) in &self.usage.groups {
-            if let Some(brief) = percentile(group.lengths(), 25).filter(|_| group.is_steady()) {
-                limits.insert(name, DEADLOCK_MIN.max(brief * DEADLOCK_FACTOR));
-            }
-        }
+    fn long_holds(&self) -> Vec<&'a ObservedHold> {
         let holds = self.log.service.locks.holds().iter();
         holds
-            .filter(|hold| hold.until > self.period.start && hold.orphaned_at.is_none())
-            .filter(|hold| {
-                let length = length_of(&self.clip(&(hold.from..hold.until)));
-                limits
-                    .get(&group_of(&hold.lock))
-                    .is_some_and(|limit| length >= *limit)
-            })
+            .filter(|hold| hold.orphaned_at.is_none() && self.judged_length(hold) >= DEADLOCK_MIN)
+            .filter(|hold| self.group(hold).is_steady())
             .filter(|hold| self.was_lock_available(&(hold.from..hold.until)))
             .collect()
     }
 
     /// Returns a lock of another instance among `held` for which the holder of `hold` has waited
-    /// before `end`.
+    /// before `end`, and that seems to have held it up.
     fn awaited_lock(
         &self,
         hold: &ObservedHold,
         held: &[&'a ObservedHold],
         end: u64,
     ) -> Option<&'a str> {
-        let others = held
+        let mut others = held
             .iter()
             .filter(|other| other.instance != hold.instance && other.lock != hold.lock);
-        others.map(|other| other.lock.as_str()).find(|lock| {
-            let waits = self.log.service.locks.waits(lock, hold.from..end);
-            waits.iter().any(|wait| wait.instance == hold.instance)
-        })
+        let awaited = others.find(|other| {
+            let waits = self.log.service.locks.waits(&other.lock, hold.from..end);
+            waits.iter().any(|wait| wait.instance == hold.instance) && self.is_overlong(hold, other)
+        });
+        awaited.map(|other| other.lock.as_str())
+    }
+
+    /// Whether `hold` lasts longer than its work explains. A timeout ends the deadlock of a slow
+    /// service before [`DEADLOCK_FACTOR`] is reached. But such a service sometimes gets both locks,
+    /// which shows how long the work takes.
+    fn is_overlong(&self, hold: &ObservedHold, awaited: &ObservedHold) -> bool {
+        let length = self.judged_length(hold);
+        let group = self.group(hold);
+        percentile(group.lengths(), 25).is_some_and(|brief| length >= brief * DEADLOCK_FACTOR)
+            || group
+                .work_together_with(self.group(awaited))
+                .is_some_and(|work| length >= work.mul_f64(MARGIN))
+    }
+
+    /// Returns the usage of a hold's group. The hold must have begun by the end of the period.
+    fn group(&self, hold: &ObservedHold) -> &Usage<'a> {
+        &self.usage.groups[&group_of(&hold.lock)]
+    }
+
+    fn judged_length(&self, hold: &ObservedHold) -> Duration {
+        length_of(&self.clip(&(hold.from..hold.until)))
     }
 
     fn was_lock_available(&self, period: &Range<u64>) -> bool {

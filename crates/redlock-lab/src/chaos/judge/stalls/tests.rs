@@ -210,3 +210,105 @@ fn deadlock_is_reported_only_for_a_wait_cycle_while_no_fault_is_active() {
         assert_eq!(scene.stalls(), expected, "{start} {awaited}");
     }
 }
+
+impl Scene {
+    /// An instance holds a lock for a period, and releases it.
+    fn hold(&mut self, instance: usize, lock: &str, period: Range<u64>) {
+        self.ask(instance, lock, period.start);
+        self.send(instance, period.end, &format!("DEL {lock}"));
+    }
+
+    /// From `start` on, each instance holds one lock for `length`, and asks for the other.
+    fn wait_for_each_other(&mut self, start: u64, length: u64) {
+        self.ask(0, "a", start);
+        self.ask(1, "b", start + 1);
+        self.ask(0, "b", start + 2);
+        self.ask(1, "a", start + 3);
+        self.send(0, start + length, "DEL a b");
+    }
+
+    /// Ends the run when its recovery period is decided.
+    fn finish(&mut self) {
+        let end = (50_000..).step_by(500).find(|time| self.is_decided(*time));
+        self.log.ended_at = at(end.unwrap());
+    }
+}
+
+/// The bug: a timeout of 2 s ended each deadlock before it had lasted ten times as long as the work.
+#[test]
+fn deadlock_of_a_slow_service_is_reported_if_it_outlasts_the_work_under_both_locks() {
+    let deadlock = &[StallKind::Deadlock][..];
+    for (work, expected) in [(300, deadlock), (1_000, deadlock), (2_000, &[])] {
+        let mut scene = Scene::new();
+        for start in (0..60_000).step_by(3_000) {
+            if start == 45_000 {
+                scene.wait_for_each_other(start, 2_100);
+                continue;
+            }
+            scene.ask(0, "a", start);
+            scene.hold(0, "b", start + 100..start + 100 + work);
+            scene.send(0, start + 200 + work, "DEL a");
+        }
+        assert_eq!(scene.stalls(), expected, "{work}");
+    }
+}
+
+/// Each instance has a worker for each lock, so a holder's instance also waits for the other lock.
+#[test]
+fn slow_independent_workers_are_no_deadlock() {
+    for lengths in [[2_000, 2_000, 2_000], [400, 2_900, 1_200]] {
+        let mut scene = Scene::new();
+        for (round, start) in (0..60_000).step_by(3_000).enumerate() {
+            let length = lengths[round % 3];
+            if round % 2 == 0 {
+                scene.wait_for_each_other(start, length);
+            } else {
+                scene.ask(0, "a", start);
+                scene.hold(0, "b", start + 1..start + length / 2);
+                scene.send(0, start + length, "DEL a");
+            }
+        }
+        assert_eq!(scene.stalls(), [], "{lengths:?}");
+    }
+}
+
+/// The bug: a worker that locked every 5 s was dead after two locks, and the run was clean.
+#[test]
+fn slow_worker_that_stops_is_reported_but_a_migration_or_a_rare_job_is_not() {
+    let idle = &[StallKind::Idle][..];
+    for (holds, expected) in [
+        (&[0..200, 5_200..5_400][..], idle),
+        (&[0..1_000, 1_010..2_000], &[]),
+        (&[0..200, 30_000..30_200], &[]),
+        (&[0..200, 5_200..5_400, 41_000..65_000], &[]),
+    ] {
+        let mut scene = Scene::new();
+        for period in holds {
+            scene.hold(0, "a", period.clone());
+        }
+        scene.finish();
+        assert_eq!(scene.stalls(), expected, "{holds:?}");
+    }
+}
+
+#[test]
+fn worker_that_stops_after_losing_its_second_lock_is_reported_unless_a_leader_holds_it() {
+    let mut scene = Scene::new();
+    scene.hold(0, "a", 0..1_000);
+    scene.send(0, 1_100, "SET a token NX PX 1000");
+    assert_eq!(scene.stalls(), [StallKind::Idle]);
+    scene.ask(1, "a", 3_000);
+    assert_eq!(scene.stalls(), []);
+}
+
+/// The second step begins late only because the other instance's migration is in between.
+#[test]
+fn migration_that_waits_between_its_steps_is_not_reported() {
+    let mut scene = Scene::new();
+    scene.hold(0, "a", 0..100);
+    scene.ask(1, "a", 101);
+    scene.ask(0, "a", 110);
+    scene.send(1, 2_000, "DEL a");
+    scene.hold(0, "a", 2_001..2_100);
+    assert_eq!(scene.stalls(), []);
+}
