@@ -86,7 +86,44 @@ fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
     );
     let story = "instance 0 held lock:x, and was paused from…instance 1 acquired it";
     let page = format!("…a stale write…class=\"successor\" d=…{story}…{output}…");
-    assert_like(&scene.read("report.html"), &page);
+    let html = scene.read("report.html");
+    assert_like(&html, &page);
+    assert_like(
+        &html,
+        "…check the fencing token…<b>Instances</b>…</i>paused…",
+    );
+    for unused in ["killed", "out of memory", "clock jump", "stalled"] {
+        assert!(!html.contains(&format!("</i>{unused}")), "{unused}");
+    }
+}
+
+/// The bug: the first pause waited for the lock to expire, so that no other fault ran.
+#[test]
+fn an_aimed_fault_skips_a_lock_that_outlasts_the_run_and_reports_its_ttl() {
+    let scene = scenario(&AIMED.replace("99s", "2s"));
+    let service = "exec redlock run --wait 1m --ttl 3m --max-ttl 3m lock:tick -- sleep 600";
+    let options = format!("--json --scenario mine.toml -- sh -c '{service}'");
+    let untested = ["pause-client…does not wait for lock:tick to expire, whose TTL is …"];
+    let expected = json!({ "untested": untested });
+    reports(&start(&scene, &options).finish(), 2, &expected);
+}
+
+/// The bug: the verdict's line said that no bug of the service was found.
+#[test]
+fn a_clean_verdict_warns_of_a_lock_that_was_not_acquired_after_the_faults() {
+    let scene = scenario(
+        "duration = '2s'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '2s'\n\
+         [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'command'\n\
+         run = 'touch go; until [ -e done ]; do sleep 0.1; done'\n",
+    );
+    let service = "redlock run --wait 1m lock:x -- sh -c 'until [ -e go ]; do sleep 0.1; done'; \
+                   sleep 1; touch done; exec sleep 600";
+    scene.write("service.sh", service);
+    let ended = start(&scene, "--scenario mine.toml -- sh service.sh").finish();
+    ended.prints(
+        0,
+        "…CLEAN: …, but the service never acquired lock:x after the faults…",
+    );
 }
 
 /// The bug: the faults were over before a slow service had started.

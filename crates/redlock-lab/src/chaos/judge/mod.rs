@@ -39,6 +39,11 @@ use super::scenario::Scenario;
 /// milliseconds, but on an overloaded machine the process may have to wait for a processor.
 const LOSS_BOUND: Duration = Duration::from_secs(1);
 
+const LOST_UPDATE_ADVICE: &str = "An update is usually lost or repeated because a holder stalled, \
+    lost its lock, and then wrote. Let your store check the fencing token, and record the token \
+    with the read as well as the write (docs/fencing.md). Other causes are a read before the lock \
+    is acquired, and work that continues after an error or the loss of the lock.";
+
 /// The complete verdict on a run.
 #[derive(Debug)]
 pub(crate) struct Judgement {
@@ -174,6 +179,26 @@ impl Judgement {
         self.service_locks
             .iter()
             .max_by_key(|lock| lock.longest_gap)
+    }
+
+    /// Returns a sentence without a full stop about a clean run in which a worker may have died. A
+    /// lock that was used only once, or rarely, is too little evidence for another verdict.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let abandoned = self.service_locks.iter().find(|lock| lock.is_abandoned);
+        let abandoned = abandoned.filter(|_| self.verdict() == RunVerdict::Clean)?;
+        Some(format!(
+            "the service never acquired {} after the faults: unless that is a migration or a rare \
+             job, its worker has died",
+            abandoned.lock.escape_debug()
+        ))
+    }
+
+    /// Returns the usual causes of damaged data, if the run has found any.
+    pub(crate) fn advice(&self) -> Option<&'static str> {
+        let mut violations = self.other_violations.iter();
+        violations
+            .any(|violation| matches!(violation.kind, "check" | "lost_update"))
+            .then_some(LOST_UPDATE_ADVICE)
     }
 
     pub(crate) fn verdict(&self) -> RunVerdict {

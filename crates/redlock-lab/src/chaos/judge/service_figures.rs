@@ -25,6 +25,8 @@ pub(crate) struct LockFigures {
     pub(crate) longest_gap: Duration,
     /// The time from the healing of the last fault until the lock was held, if it was held again.
     pub(crate) recovery: Option<Duration>,
+    /// Whether the lock was not held again, although the service may still have work for it.
+    pub(crate) is_abandoned: bool,
 }
 
 /// Returns the figures of each group of locks, the most used first.
@@ -75,6 +77,7 @@ pub(super) fn lock_figures(
             takeovers: hits.filter(|hit| hit.was_taken_over()).count(),
             longest_gap: gaps.iter().map(length_of).max().unwrap_or_default(),
             recovery: resumed.map(|hold| length_of(&(healed_at..hold.from))),
+            is_abandoned: has_work && resumed.is_none(),
         });
     }
     figures.sort_by_key(|lock| Reverse(lock.acquisitions));

@@ -7,7 +7,6 @@ use redlock_console::output::{escaped, short};
 use redlock_testing::history::Violation;
 
 use super::text::pluralize;
-use super::timeline::LockRows;
 use super::{ReportData, chart, service, service_locks, timeline};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::{Counts, RunVerdict};
@@ -33,14 +32,13 @@ pub(super) fn render(data: ReportData<'_>) -> String {
          {name}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n<header><p \
          class=\"badge {class}\">{verdict}</p><h1>redlock chaos: {name}</h1><p \
          class=\"about\">{about}</p><p \
-         class=\"setup\">{setup}</p></header>\n{wrong}{figures}\n{locks}<h2>Timeline</h2>\n{legend}\n{timeline}\n{hits}{output}<h2>Acquire \
+         class=\"setup\">{setup}</p></header>\n{wrong}{figures}\n{locks}<h2>Timeline</h2>\n{timeline}\n{hits}{output}<h2>Acquire \
          latency of the built-in clients</h2>\n{chart_legend}\n{chart}\n{denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
         about = escaped(&run.scenario.about),
         setup = escaped(&describe_setup(data)),
         wrong = failures_section(data),
         figures = render_key_figures(data),
         locks = service_locks::html_section(data),
-        legend = legend(data),
         hits = service::hits_section(data),
         output = service::output_section(data),
         timeline = timeline::render(data),
@@ -53,27 +51,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     )
 }
 
-const LEGEND: &str = "<p class=\"legend\"><b>Nodes</b> <i class=\"up\"></i>up <i class=\"down\"></i>down <i \
-     class=\"paused\"></i>paused <i class=\"cut\"></i>partitioned <i class=\"link\"></i>degraded \
-     network <i class=\"memory\"></i>out of memory <i class=\"clock\"></i>clock drift <i \
-     class=\"quarantined\"></i>in quarantine <i class=\"command\"></i>your command <i \
-     class=\"mark down\"></i>restart or script flush <i class=\"mark clock\"></i>clock jump <i \
-     class=\"mark flushed\"></i>FLUSHALL</p><p class=\"legend\"><b>Clients</b> <i \
-     class=\"holding\"></i>holding <i class=\"waiting\"></i>waiting <i class=\"mark \
-     lost\"></i>lease lost <i class=\"paused\"></i>paused <i class=\"down\"></i>killed <i \
-     class=\"way cut\"></i>partitioned from nodes <i class=\"way link\"></i>degraded network <i \
-     class=\"violation\"></i>violation</p>";
-
 const CHART_LEGEND: &str = "<p class=\"legend\"><i class=\"line p50\"></i>median <i class=\"line p99\"></i>p99 <i \
      class=\"line slowest\"></i>max <span>(locks that are held only briefly; a gap means that \
      none was acquired)</span></p>";
-
-fn legend(data: ReportData<'_>) -> String {
-    if data.log.service.instances.is_empty() {
-        return LEGEND.to_owned();
-    }
-    LockRows::of(data).legend() + LEGEND
-}
 
 fn describe_setup(data: ReportData<'_>) -> String {
     let ReportData { run, log, .. } = data;
@@ -159,15 +139,14 @@ fn failures_section(data: ReportData<'_>) -> String {
             render_expandable_list(texts)
         ),
     };
-    let check = service::failed_check_section(data);
-    let wrong = section("wrong", "What failed", &data.judgement.failures, &check);
-    wrong
-        + &section(
-            "untested",
-            "What was not tested",
-            &data.judgement.untested,
-            "",
-        )
+    let judgement = data.judgement;
+    let mut details = service::failed_check_section(data);
+    if let Some(advice) = judgement.advice() {
+        let _ = write!(details, "<p class=\"advice\">{advice}</p>");
+    }
+    section("wrong", "What failed", &judgement.failures, &details)
+        + &section("untested", "What was not tested", &judgement.untested, "")
+        + &section("untested", "Warning", judgement.warning().as_slice(), "")
 }
 
 /// Renders the table of clients that could not acquire a lock.

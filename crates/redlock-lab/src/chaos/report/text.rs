@@ -102,7 +102,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     match judgement.verdict() {
         RunVerdict::Clean => {
             text.push_str("CLEAN: no guarantee of the lock was violated");
-            if !log.service.instances.is_empty() {
+            if let Some(warning) = judgement.warning() {
+                let _ = write!(text, ", but {warning}");
+            } else if !log.service.instances.is_empty() {
                 text.push_str(", and no bug of your service was found");
             }
             text.push('\n');
@@ -127,6 +129,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         judgement.failures.len()
     );
     write_bullet_list(&mut text, " ", &judgement.failures, FAILURES_SHOWN);
+    if let Some(advice) = judgement.advice() {
+        let _ = writeln!(text, "  {advice}");
+    }
     if !judgement.untested.is_empty() {
         text.push_str("  not tested:\n");
         write_bullet_list(&mut text, "   ", &judgement.untested, FAILURES_SHOWN);

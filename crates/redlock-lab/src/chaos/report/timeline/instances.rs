@@ -2,15 +2,13 @@
 //! important locks. An arrow leads from a lock that expired under a fault to its next holder.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
-use redlock_console::output::escaped;
 use redlock_console::picture::tooltip;
 
 use super::super::ReportData;
 use super::super::service::describe_hit;
 use super::super::time_axis::{COLUMNS, LEFT, RIGHT};
-use super::{LABEL_MAX, ROUTE_STRIP_HEIGHT, Timeline, rect_attributes};
+use super::{LABEL_MAX, ROUTE_STRIP_HEIGHT, Timeline, legend, rect_attributes};
 
 /// The maximum number of rows in a lane. With more locks, the last row shows all remaining ones.
 const ROWS_MAX: usize = 4;
@@ -21,7 +19,7 @@ const HEADER_HEIGHT: f64 = 13.0;
 const SPACE_BELOW: f64 = 6.0;
 
 /// The locks that the rows of each lane show.
-pub(in super::super) struct LockRows<'a> {
+pub(super) struct LockRows<'a> {
     /// The locks with a row of their own.
     named: Vec<&'a str>,
     has_others: bool,
@@ -29,7 +27,7 @@ pub(in super::super) struct LockRows<'a> {
 
 impl<'a> LockRows<'a> {
     /// Chooses the locks that were hit most often, and then those that were held most often.
-    pub(in super::super) fn of(data: ReportData<'a>) -> Self {
+    pub(super) fn of(data: ReportData<'a>) -> Self {
         let mut counts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         for hit in data.log.hits() {
             counts.entry(&hit.hold.lock).or_default().0 += 1;
@@ -46,20 +44,12 @@ impl<'a> LockRows<'a> {
         Self { named, has_others }
     }
 
-    /// Returns the part of the legend that explains the lanes.
-    pub(in super::super) fn legend(&self) -> String {
-        let mut html = String::from("<p class=\"legend\"><b>Instances</b> ");
+    /// Returns the CSS class and the meaning of each row.
+    fn meanings(&self) -> Vec<(String, String)> {
         let others = self.has_others.then_some("other locks");
-        for (row, lock) in self.named.iter().copied().chain(others).enumerate() {
-            let _ = write!(
-                html,
-                "<i class=\"lock{row}\"></i>holding {} ",
-                escaped(lock)
-            );
-        }
-        html + "<i class=\"paused\"></i>paused <i class=\"cut\"></i>partitioned <i \
-             class=\"down\"></i>killed <i class=\"successor\"></i>lock expired and was taken \
-             over <i class=\"violation\"></i>stalled</p>"
+        let rows = self.named.iter().copied().chain(others).enumerate();
+        rows.map(|(row, lock)| (format!("lock{row}"), format!("holding {lock}")))
+            .collect()
     }
 
     fn count(&self) -> usize {
@@ -95,6 +85,10 @@ impl Timeline<'_> {
         }
         self.draw_hits(top, rows);
         self.draw_stalls(top);
+        let meanings = rows.meanings();
+        let locks = meanings.iter().map(|(class, text)| (&**class, &**text));
+        let entries: Vec<_> = locks.chain(legend::INSTANCES).collect();
+        self.legend.add_line("Instances", &entries);
     }
 
     /// Frames each stall across the lanes of all instances.
@@ -103,6 +97,7 @@ impl Timeline<'_> {
             let (x, width) = self.x_and_width(stall.period.start, stall.period.end);
             let frame = rect_attributes("stall", x, top, width, self.y - top - SPACE_BELOW);
             self.picture.add("rect", frame, &tooltip(&stall.text));
+            self.legend.handle_drawn("violation");
         }
     }
 
@@ -160,6 +155,7 @@ impl Timeline<'_> {
             );
             self.picture
                 .add("path", format!("class=\"successor\" d=\"{path}\""), &title);
+            self.legend.handle_drawn("successor");
         }
     }
 }

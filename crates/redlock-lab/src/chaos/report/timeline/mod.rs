@@ -2,6 +2,7 @@
 //! client, on a common time axis.
 
 mod instances;
+mod legend;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,7 +11,8 @@ use redlock_console::output::escaped;
 use redlock_console::picture::{Picture, tooltip};
 use redlock_testing::{Clients, FaultDuration, Link, Nemesis};
 
-pub(super) use self::instances::LockRows;
+use self::instances::LockRows;
+use self::legend::Legend;
 use super::ReportData;
 use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
@@ -44,6 +46,7 @@ fn client_lane_height_and_spacing(clients: usize) -> [f64; 2] {
     }
 }
 
+/// Renders the legend, followed by the timeline.
 pub(super) fn render(data: ReportData<'_>) -> String {
     let scale = TimeAxis::new(data.log.began_at, data.log.ended_at);
     let nodes = data.run.scenario.nodes.len();
@@ -61,6 +64,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         data,
         scale,
         picture,
+        legend: Legend::default(),
         y: TOP,
     };
     timeline.draw_instance_lanes(&rows);
@@ -68,15 +72,18 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     for node in 0..nodes {
         timeline.draw_node_lane(node);
     }
+    timeline.legend.add_line("Nodes", &legend::NODES);
     timeline.y = above;
     for client in 0..clients {
         timeline.draw_client_lane(client);
     }
     timeline.draw_violations(above);
+    timeline.legend.add_line("Clients", &legend::CLIENTS);
     let label = "Timeline of nodes and clients";
-    timeline
+    let picture = timeline
         .picture
-        .end_in_page("timeline", WIDTH, height, label)
+        .end_in_page("timeline", WIDTH, height, label);
+    timeline.legend.into_html() + &picture
 }
 
 /// An SVG stripe pattern that makes states distinguishable without colour.
@@ -97,6 +104,7 @@ struct Timeline<'a> {
     data: ReportData<'a>,
     scale: TimeAxis,
     picture: Picture,
+    legend: Legend,
     y: f64,
 }
 
@@ -144,6 +152,7 @@ impl Timeline<'_> {
         };
         self.draw_lane_label(&label, NODE_LANE_HEIGHT);
         self.draw_rect("lane up", LEFT, RIGHT - LEFT, NODE_LANE_HEIGHT, name);
+        self.legend.handle_drawn("up");
         for (from, until) in quarantine_periods(data.log, node) {
             let title = "in quarantine: the node may have lost locks that it granted";
             self.draw_period("quarantined", from, until, NODE_LANE_HEIGHT, title);
@@ -272,7 +281,7 @@ impl Timeline<'_> {
                 data.seconds_since_start(route.until)
             );
             self.draw_period(
-                route.class,
+                &format!("way {}", route.class),
                 route.from,
                 route.until,
                 ROUTE_STRIP_HEIGHT,
@@ -339,6 +348,7 @@ impl Timeline<'_> {
             let middle = x + width / 2.0;
             let line = format!("class=\"violation\" d=\"M{middle:.1} {TOP}V{bottom:.1}\"");
             self.picture.add("path", line, &title);
+            self.legend.handle_drawn("violation");
             let names = violation.clients().into_iter();
             let numbers = names.filter_map(|name| name.strip_prefix("client ")?.parse().ok());
             for client in numbers.collect::<BTreeSet<usize>>() {
@@ -369,6 +379,7 @@ impl Timeline<'_> {
     fn draw_period(&mut self, class: &str, from: u64, until: u64, height: f64, title: &str) {
         let (x, width) = self.x_and_width(from, until);
         self.draw_rect(class, x, width, height, title);
+        self.legend.handle_drawn(class);
         if matches!(class, "paused" | "quarantined") {
             self.draw_rect("striped", x, width, height, title);
         }
@@ -381,6 +392,7 @@ impl Timeline<'_> {
         let flag = format!("M{:.1} {top:.1}h5l-2.5 4.5z", x - 2.5);
         let path = format!("class=\"mark {class}\" d=\"{flag}M{x:.1} {top:.1}V{bottom:.1}\"");
         self.picture.add("path", path, &tooltip(title));
+        self.legend.handle_drawn(&format!("mark {class}"));
     }
 
     /// Draws a row of shaded columns, as one path per shade. One rectangle per column would make
@@ -402,6 +414,7 @@ impl Timeline<'_> {
                     format!("class=\"columns {class} l{level}\" stroke-width=\"{height:.1}\"");
                 let line = format!("{line_style} {place} d=\"{path}\"");
                 self.picture.add("path", line, "");
+                self.legend.handle_drawn(class);
             }
         }
     }
