@@ -382,6 +382,75 @@ fn faults_in_external_containers_need_confirmation() {
     assert_like(&shown, "…\n  shop-b\n…no faults were injected…");
 }
 
+/// Runs `redlock chaos` with a shell script in place of `docker`. The script gets Docker's
+/// arguments, which are also appended to the file `calls`.
+fn with_docker(scene: &Scene, script: &str, options: &str) -> Ended {
+    scene.write(
+        "docker",
+        format!("#!/bin/sh\necho \"$*\" >>calls\n{script}"),
+    );
+    let line = format!("chmod +x docker; PATH=$PWD:$PATH exec redlock chaos {options}");
+    scene.shell(&line).finish()
+}
+
+/// The bug: with `--yes`, nothing showed that a project's cache was among the nodes.
+#[test]
+fn containers_of_a_project_are_listed_even_without_confirmation() {
+    let docker = "case $* in ps*) echo shop-cache; echo shop-locks ;; *.Args*) echo redis-server ;; \
+                  *) exit 1 ;; esac";
+    let options = "--yes --set=ttl=9s --set=max_ttl=9s --nodes compose:shop";
+    let listed = "…shop-cache\n…shop-locks\n…--nodes docker:NAME,NAME…";
+    with_docker(&Scene::new(1), docker, options).tells(71, listed);
+}
+
+/// A Docker whose containers have the address in the file `address`. With the file `publishes`,
+/// a published port leads to a real server. With the file `crashes`, the containers exit.
+const DOCKER_WITH_HIDDEN_ADDRESSES: &str = r#"
+case $* in
+    run*--publish=127.0.0.1:*)
+        [ -e publishes ] || exit 0
+        port=$(echo "$*" | sed 's/.*--publish=127.0.0.1:\([0-9]*\):.*/\1/')
+        server=${REDIS_SERVER:-$(command -v redis-server || command -v valkey-server)}
+        timeout 120 "$server" --bind 127.0.0.1 --port "$port" --save '' >log-$port 2>&1 &
+        echo $! >>servers
+        until grep -qs 'Ready to accept' log-$port || ! kill -0 $!; do sleep 0.1; done ;;
+    rm*) if [ -e servers ]; then kill $(cat servers); rm servers; fi ;;
+    *State.Running*) if [ -e crashes ]; then echo false; else echo true; fi ;;
+    inspect*) echo image network "$(cat address)" ;;
+    exec*) echo PONG ;;
+    logs*) echo 'FATAL CONFIG FILE ERROR' >&2 ;;
+esac
+"#;
+
+/// The bug: each of these cases was reported as a paused node.
+#[cfg(target_os = "linux")]
+#[test]
+fn temporary_containers_fall_back_to_published_ports_or_name_the_cause() {
+    let scene = scenario(&format!("nodes = 1\nclients = 2\n{CUT}"));
+    // The containers' address is a socket of this test that never answers.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let address = format!("127.77.{high}.{low}");
+    let Ok(_silent) = std::net::TcpListener::bind((&*address, 6379)) else {
+        return crate::support::report_skipped("a server listens on port 6379 of all addresses");
+    };
+    scene.write("address", address);
+    let run = |service: &str| {
+        let options = "--set=ttl=9s --set=max_ttl=9s --nodes docker --image x --scenario mine.toml";
+        let options = format!("{options} {service}");
+        with_docker(&scene, DOCKER_WITH_HIDDEN_ADDRESSES, &options)
+    };
+    run("").tells(71, "…reaches neither the container's address nor its port…");
+    assert_like(
+        &scene.read("calls"),
+        "…run --detach --label=redlock-quorum=temporary …--user 0 …",
+    );
+    scene.create("publishes");
+    run("").prints(0, "…CLEAN…");
+    run("-- true").tells(64, "…NAT hides which instance…");
+    scene.create("crashes");
+    run("").tells(71, "…the server exited…FATAL CONFIG FILE ERROR…");
+}
+
 /// The bugs: the search for keys that were left behind needed the permission for `TYPE`, and found the locks
 /// of a run that was killed; and the command that repeats a run lost the quotes of its words, so that it
 /// ended the shell into which it was pasted.

@@ -114,9 +114,13 @@ async fn run_once(
     }
     let builder = settings::combine(args, &kind, &mut scenario);
     let settings = checked(builder.clone())?;
-    if !args.yes && confirm_container_faults(&kind, &containers, &scenario).await? == Answer::No {
-        report.notice("cancelled; no faults were injected");
-        return Ok(Exit::UNCLEAN);
+    if let Some(victims) = describe_container_faults(&kind, &containers, &scenario) {
+        if args.yes {
+            report.notice(victims.trim_end());
+        } else if confirm_faults(victims).await? == Answer::No {
+            report.notice("cancelled; no faults were injected");
+            return Ok(Exit::UNCLEAN);
+        }
     }
     let route = match containers[..] {
         [] => InstanceRoute::Proxied,
@@ -204,32 +208,35 @@ fn check_service_fits(scenario: &Scenario) -> Result<(), Failure> {
     }
 }
 
-/// Asks before the user's containers are attacked. The answer is yes if there are none.
-async fn confirm_container_faults(
+/// Lists the user's containers that the run attacks, in whole lines. Returns `None` if there are
+/// none.
+fn describe_container_faults(
     kind: &NodeSource,
     instances: &[String],
     scenario: &Scenario,
-) -> Result<Answer, Failure> {
+) -> Option<String> {
     let duration = output::setting(scenario.duration);
-    let mut question = String::new();
+    let mut text = String::new();
     if let NodeSource::Containers(names) = kind {
-        question += &format!(
+        text += &format!(
             "These containers will be killed, restarted and paused for {duration}. The test \
-             writes locks to them whose names start with \"chaos:\".\n  {}\n",
+             writes locks to them whose names start with \"chaos:\".\n  {}\nIf some are not lock \
+             nodes, such as a cache, name the nodes with `--nodes docker:NAME,NAME`.\n",
             names.join("\n  ")
         );
     }
     if !instances.is_empty() {
-        question += &format!(
+        text += &format!(
             "These instances will be killed, restarted, paused and disconnected for {duration}:\n  {}\n",
             instances.join("\n  ")
         );
     }
-    if question.is_empty() {
-        return Ok(Answer::Yes);
-    }
+    Some(text).filter(|text| !text.is_empty())
+}
+
+async fn confirm_faults(victims: String) -> Result<Answer, Failure> {
     check_terminal()?;
-    ask(question + "Inject these faults? [y/N] ").await
+    ask(victims + "Inject these faults? [y/N] ").await
 }
 
 /// Returns the nodes that are not known to be durable. Also warns about nodes that cannot vote, such

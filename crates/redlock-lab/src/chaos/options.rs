@@ -62,7 +62,8 @@ pub struct Args {
     /// The nodes to test. `local` starts Redis servers on this machine. `docker` starts temporary
     /// containers, or uses those of `make docker-up` if they are running.
     /// `docker:NAME,NAME` and `compose:PROJECT` use your own
-    /// containers, which are killed, restarted and paused, but keep their data. A comma-separated
+    /// containers, which are killed, restarted and paused, but keep their data. `compose:PROJECT`
+    /// selects every Redis or Valkey server of the project, including a cache. A comma-separated
     /// list of URLs uses existing servers; only the test's own connections to them get faults.
     #[arg(
         long,

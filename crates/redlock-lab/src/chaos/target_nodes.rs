@@ -16,6 +16,10 @@ use super::scenario::{ClientFault, Fault, FaultKind, Scenario};
 
 /// The image of temporary containers, unless the user names another.
 const DEFAULT_IMAGE: &str = "redis:7-alpine";
+/// The refusal to test a service on containers that are reached through published ports.
+const INSTANCES_BEHIND_NAT: &str = "this machine reaches containers only through published ports, as \
+    with rootless Docker or Docker Desktop, and their NAT hides which instance of your service \
+    holds a lock; use `--nodes local`";
 
 /// Where the nodes of a run come from, as chosen with `--nodes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,6 +144,9 @@ impl Targets {
             NodeSource::Docker => Box::new(DockerNodes::attach(DockerNodes::STANDARD)?),
             NodeSource::Image(image) => {
                 let nodes = DockerNodes::start(image, scenario.nodes.len())?;
+                if nodes.uses_published_ports() && scenario.instances > 0 {
+                    return Err(Failure::Usage(INSTANCES_BEHIND_NAT));
+                }
                 temporary_containers.extend(nodes.names().map(str::to_owned));
                 Box::new(nodes)
             }

@@ -1,9 +1,12 @@
 //! Calls of the `docker` command.
 
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use super::super::error::ClusterError;
+
+/// The option that marks the temporary containers and networks of this crate.
+pub(super) const LABEL: &str = "--label=redlock-quorum=temporary";
 
 /// Returns the output of a `docker inspect` template for a container.
 pub(super) fn inspect(name: &str, template: &str) -> Result<String, ClusterError> {
@@ -34,6 +37,17 @@ pub(super) fn start_if_stopped(name: &str) -> Result<(), ClusterError> {
     }
 }
 
+/// Returns the last lines that a container has printed, or why Docker cannot show them.
+pub(super) fn log_tail(name: &str) -> String {
+    match docker_output(&["logs", "--tail", "20", name]) {
+        Ok(Output { stdout, stderr, .. }) => {
+            let log = [stdout, stderr].concat();
+            String::from_utf8_lossy(&log).trim_end().to_owned()
+        }
+        Err(error) => error,
+    }
+}
+
 /// Runs a `docker` command to completion, and returns its stdout.
 pub(super) fn run_docker(arguments: &[&str]) -> Result<String, ClusterError> {
     run_docker_with_plain_error(arguments).map_err(|detail| ClusterError::Docker {
@@ -44,6 +58,14 @@ pub(super) fn run_docker(arguments: &[&str]) -> Result<String, ClusterError> {
 
 /// Like [`run_docker`], but the error is only Docker's message.
 pub(super) fn run_docker_with_plain_error(arguments: &[&str]) -> Result<String, String> {
+    let output = docker_output(arguments)?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn docker_output(arguments: &[&str]) -> Result<Output, String> {
     let output = Command::new("docker")
         .args(arguments)
         // Use a separate process group: Ctrl-C would otherwise kill the command, and leave its
@@ -51,9 +73,5 @@ pub(super) fn run_docker_with_plain_error(arguments: &[&str]) -> Result<String, 
         .process_group(0)
         .stdin(Stdio::null())
         .output();
-    let output = output.map_err(|error| error.to_string())?;
-    if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    output.map_err(|error| error.to_string())
 }

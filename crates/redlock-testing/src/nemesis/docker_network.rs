@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::{self, Child, Command, Stdio};
 
 use super::super::error::{ClusterError, system_error};
-use super::docker::{run_docker, run_docker_with_plain_error};
+use super::DEFAULT_PORT;
+use super::docker::{LABEL, run_docker, run_docker_with_plain_error};
 
 /// The script that removes the network `$1`, and the containers with `$1-` in their names, when its
 /// stdin closes. Stdin also closes if the test is killed. The script then waits and retries, because a
@@ -56,14 +57,23 @@ impl TemporaryNetwork {
             .spawn()
             .map_err(system_error("run", Path::new("/bin/sh")))?;
         let network = Self { name, cleanup };
-        run_docker(&["network", "create", &network.name])?;
+        run_docker(&["network", "create", LABEL, &network.name])?;
         Ok(network)
     }
 
-    /// Starts a server on this network, and returns the name of its container.
-    pub(super) fn start_node(&self, image: &str, node: usize) -> Result<String, ClusterError> {
+    /// Starts a server on this network, and returns the name of its container. With a `published`
+    /// port, the server is also reachable there, on 127.0.0.1 only.
+    pub(super) fn start_node(
+        &self,
+        image: &str,
+        node: usize,
+        published: Option<u16>,
+    ) -> Result<String, ClusterError> {
         let name = format!("{}-{node}", self.name);
-        let mut arguments = vec!["run", "--detach", "--volume", "/data"];
+        let publish = published.map(|port| format!("--publish=127.0.0.1:{port}:{DEFAULT_PORT}"));
+        // If the image has no /data, the volume belongs to root, whatever the image's user is.
+        let mut arguments = vec!["run", "--detach", LABEL, "--volume", "/data", "--user", "0"];
+        arguments.extend(publish.as_deref());
         arguments.extend(["--name", &name, "--network", &self.name, "--", image]);
         arguments.extend(SERVER);
         run_docker_with_plain_error(&arguments).map_err(|detail| ClusterError::Docker {

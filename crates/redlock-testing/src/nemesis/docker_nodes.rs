@@ -7,11 +7,13 @@ use std::time::Duration;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::super::error::ClusterError;
+use super::super::port::{ExtraPorts, ReservedPort};
 use super::super::resp::{self, Reply};
 use super::super::server::Data;
 use super::super::wait::poll_with_timeout;
 use super::docker::{
-    inspect, names_with_labels, run_docker, run_docker_with_plain_error, start_if_stopped,
+    LABEL, inspect, log_tail, names_with_labels, run_docker, run_docker_with_plain_error,
+    start_if_stopped,
 };
 use super::docker_network::TemporaryNetwork;
 use super::memory::SavedMemoryLimits;
@@ -30,12 +32,15 @@ const HINT: &str =
     "run `make docker-up` in a checkout of redlock-quorum to start or repair the five containers";
 /// Advice that is added to the error if a container has exited after its start.
 const EXIT_HINT: &str = "check that the container's image can run `redis-server`";
+/// The usual reason why a running container does not answer at its address.
+const UNREACHABLE_HINT: &str =
+    "rootless Docker and Docker Desktop hide the containers' addresses from the host";
 /// Name prefix of the temporary container that empties the volume of a stopped node.
 const WIPER_NAME_PREFIX: &str = "redlock-wiper";
 
 /// Redis masters in containers, each with its own address on one network. You need the `docker`
-/// command and permission to use it. The host must also be able to reach the containers' IP
-/// addresses, which is the case on Linux.
+/// command and permission to use it. Except with [`start`](Self::start), the host must also be able
+/// to reach the containers' IP addresses, which it cannot with rootless Docker or Docker Desktop.
 ///
 /// [`start`](Self::start) creates temporary containers. [`attach`](Self::attach) uses the five of
 /// `make docker-up`, and [`of_others`](Self::of_others) any other containers. Both leave the
@@ -59,6 +64,9 @@ struct Container {
     /// The container's IP address, which may change when the container restarts.
     address: Mutex<IpAddr>,
     port: u16,
+    /// The port on 127.0.0.1 that leads to the server, if the host cannot reach `address`. Docker
+    /// would choose another port at each restart, so this crate chooses it.
+    published: Option<ReservedPort>,
     /// Whether the port uses TLS. This crate has no TLS client, so only the clients under test send
     /// commands to such a port.
     has_tls: bool,
@@ -66,6 +74,13 @@ struct Container {
     /// Whether Docker removes the container and its data when the server exits, as with `docker run
     /// --rm`.
     is_removed_on_exit: bool,
+}
+
+/// How the host reaches temporary containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    OwnAddresses,
+    PublishedPorts,
 }
 
 impl DockerNodes {
@@ -83,23 +98,25 @@ impl DockerNodes {
     ///
     /// The containers are removed when this value is dropped, or when this process is killed. Their
     /// addresses can change with a restart, so connect through [`Linked`](super::super::Linked),
-    /// which also cuts them off.
+    /// which also cuts them off. If the host cannot reach those addresses, the servers are published
+    /// on ports of 127.0.0.1.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::Docker`] if Docker cannot run the image, and [`ClusterError::NoAnswer`] if a
-    /// server does not respond.
+    /// [`ClusterError::Docker`] if Docker cannot run the image, if a server does not start, or if the
+    /// host cannot reach the servers; and [`ClusterError::NoAnswer`] if a server stops responding.
     pub fn start(image: &str, count: usize) -> Result<Self, ClusterError> {
-        let network = TemporaryNetwork::create()?;
-        let containers = (0..count)
-            .map(|node| Container::inspect(network.start_node(image, node)?, EXIT_HINT))
-            .collect::<Result<_, _>>()?;
-        let this = Self {
-            containers,
-            are_ours: true,
-            temporary: Some(network),
-            memory: SavedMemoryLimits::default(),
+        let this = match Self::start_reachable(image, count, Access::OwnAddresses)? {
+            Some(this) => Some(this),
+            None => Self::start_reachable(image, count, Access::PublishedPorts)?,
         };
+        let this = this.ok_or_else(|| ClusterError::Docker {
+            command: format!("PING to a container of {image}"),
+            detail: "the server is running, but this machine reaches neither the container's \
+                     address nor its port on 127.0.0.1, as when Docker runs on another host or in \
+                     another network namespace; use local nodes"
+                .to_owned(),
+        })?;
         for node in 0..count {
             this.wait_until_ready(node)?;
             send_checked(
@@ -109,6 +126,38 @@ impl DockerNodes {
             )?;
         }
         Ok(this)
+    }
+
+    /// Starts temporary containers. Returns `None`, and removes them, if the first server runs but
+    /// the host cannot reach it.
+    fn start_reachable(
+        image: &str,
+        count: usize,
+        access: Access,
+    ) -> Result<Option<Self>, ClusterError> {
+        let network = TemporaryNetwork::create()?;
+        let mut containers = Vec::new();
+        for node in 0..count {
+            let container = Container::start_temporary(&network, image, node, access)?;
+            if node == 0 && !container.is_reachable()? {
+                return Ok(None);
+            }
+            containers.push(container);
+        }
+        Ok(Some(Self {
+            containers,
+            are_ours: true,
+            temporary: Some(network),
+            memory: SavedMemoryLimits::default(),
+        }))
+    }
+
+    /// Whether connections pass through Docker's NAT, so that the servers cannot tell their clients
+    /// apart by address. For `redlock chaos`; not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uses_published_ports(&self) -> bool {
+        self.containers.iter().any(|one| one.published.is_some())
     }
 
     /// Returns the names of the containers, in the order of the nodes.
@@ -209,8 +258,15 @@ impl DockerNodes {
             command: format!("PING to {name}"),
             detail,
         };
+        let address = self.address(node);
+        let unreachable = || {
+            unusable(format!(
+                "the container is running, but nothing answers at {address}; {UNREACHABLE_HINT}, \
+                 and the nodes must then be given by the URLs of their published ports"
+            ))
+        };
         if self.containers[node].has_tls {
-            return self.wait_until_ready(node);
+            return self.wait_until_ready(node).map_err(|_| unreachable());
         }
         match self.ask(node, &["PING"]) {
             Ok(Reply::Simple(_)) => Ok(()),
@@ -218,14 +274,15 @@ impl DockerNodes {
                 "{text} Give the password as REDLOCK_PASSWORD"
             ))),
             Ok(reply) => Err(unusable(format!("{reply:?}"))),
+            Err(ClusterError::NoAnswer { .. } | ClusterError::Unreachable { .. }) => {
+                Err(unreachable())
+            }
             Err(error) => Err(unusable(error.to_string())),
         }
     }
 
     fn address(&self, node: usize) -> SocketAddr {
-        let container = &self.containers[node];
-        let address = *container.address();
-        (address, container.port).into()
+        self.containers[node].endpoint()
     }
 
     /// Starts a stopped container, and waits until its server responds.
@@ -242,26 +299,13 @@ impl DockerNodes {
     }
 
     fn wait_until_ready(&self, node: usize) -> Result<(), ClusterError> {
-        let address = self.address(node);
-        let password = self.containers[node].password.as_deref();
-        let has_tls = self.containers[node].has_tls;
+        let container = &self.containers[node];
         let answered = poll_with_timeout(START_TIMEOUT, || {
-            let answers = if has_tls {
-                TcpStream::connect_timeout(&address, READY_CHECK_TIMEOUT).is_ok()
-            } else {
-                let answer = resp::connect_and_call(
-                    address,
-                    password.as_slice(),
-                    &["PING"],
-                    READY_CHECK_TIMEOUT,
-                );
-                matches!(answer, Ok(Reply::Simple(_)))
-            };
-            Ok::<_, ClusterError>(answers.then_some(()))
+            Ok::<_, ClusterError>(container.answers(READY_CHECK_TIMEOUT).then_some(()))
         })?;
         answered.ok_or(ClusterError::NoAnswer {
             node,
-            port: address.port(),
+            port: container.endpoint().port(),
             limit: START_TIMEOUT,
         })
     }
@@ -371,6 +415,57 @@ impl Container {
         self.address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the address at which the host reaches the server.
+    fn endpoint(&self) -> SocketAddr {
+        match &self.published {
+            Some(port) => (Ipv4Addr::LOCALHOST, port.number()).into(),
+            None => (*self.address(), self.port).into(),
+        }
+    }
+
+    /// Whether the server answers the host within `timeout`.
+    fn answers(&self, timeout: Duration) -> bool {
+        if self.has_tls {
+            return TcpStream::connect_timeout(&self.endpoint(), timeout).is_ok();
+        }
+        let password = self.password.as_deref();
+        let answer =
+            resp::connect_and_call(self.endpoint(), password.as_slice(), &["PING"], timeout);
+        matches!(answer, Ok(Reply::Simple(_)))
+    }
+
+    fn start_temporary(
+        network: &TemporaryNetwork,
+        image: &str,
+        node: usize,
+        access: Access,
+    ) -> Result<Self, ClusterError> {
+        let published = match access {
+            Access::OwnAddresses => None,
+            Access::PublishedPorts => Some(ReservedPort::reserve_any(ExtraPorts::None)?),
+        };
+        let name = network.start_node(image, node, published.as_ref().map(ReservedPort::number))?;
+        let found = Self::inspect(name.clone(), EXIT_HINT);
+        let found = found.map_err(|_| start_failure(&name, image, "exited"))?;
+        Ok(Self { published, ..found })
+    }
+
+    /// Waits until the server of a new container is up, and returns whether the host reaches it.
+    fn is_reachable(&self) -> Result<bool, ClusterError> {
+        let found = poll_with_timeout(START_TIMEOUT, || {
+            if self.answers(READY_CHECK_TIMEOUT) {
+                return Ok(Some(true));
+            }
+            if inspect(&self.name, "{{.State.Running}}")?.trim() != "true" {
+                return Err(start_failure(&self.name, &self.image, "exited"));
+            }
+            let inside = run_docker(&["exec", &self.name, "redis-cli", "PING"]);
+            let is_up = inside.is_ok_and(|answer| answer.trim() == "PONG");
+            Ok(is_up.then(|| self.answers(COMMAND_TIMEOUT)))
+        })?;
+        found.ok_or_else(|| start_failure(&self.name, &self.image, "does not answer"))
+    }
+
     fn inspect(name: String, hint: &str) -> Result<Self, ClusterError> {
         const WANTED: &str = "{{.Config.Image}}{{range $network, $end := .NetworkSettings.Networks}} \
                               {{$network}} {{$end.IPAddress}}{{end}}";
@@ -389,6 +484,7 @@ impl Container {
             network: network.to_owned(),
             address: Mutex::new(address),
             port: DEFAULT_PORT,
+            published: None,
             has_tls: false,
             password: None,
             is_removed_on_exit: false,
@@ -427,6 +523,7 @@ impl Container {
             "run",
             "--detach",
             "--rm",
+            LABEL,
             "--network",
             "none",
             "--volumes-from",
@@ -458,6 +555,15 @@ impl Container {
             ),
         })?;
         removed.map(drop)
+    }
+}
+
+/// Returns the error for a temporary container whose server did not start. `what` says what the
+/// server did instead.
+fn start_failure(name: &str, image: &str, what: &str) -> ClusterError {
+    ClusterError::Docker {
+        command: format!("docker run {image} redis-server"),
+        detail: format!("the server {what}; the end of its log:\n{}", log_tail(name)),
     }
 }
 
