@@ -24,6 +24,10 @@ fn rust_code_blocks_of_the_docs_compile_in_a_new_package() {
         for (number, program) in blocks(&text, "rust").iter().enumerate() {
             let hidden = program.lines().find(|line| line.starts_with("# "));
             assert_eq!(hidden, None, "{}: only rustdoc hides it", page.display());
+            // This crate is no dependency of ours, so it is not available offline.
+            if program.contains("use testcontainers_modules::") {
+                continue;
+            }
             if program.contains("#[tokio::test") {
                 write(&package.join(format!("tests/p{number}.rs")), program);
             } else if program.contains("fn main") {
