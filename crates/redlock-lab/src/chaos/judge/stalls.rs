@@ -273,7 +273,6 @@ impl<'a> Recovery<'a> {
         let holds = self.log.service.locks.holds().iter();
         holds
             .filter(|hold| hold.orphaned_at.is_none() && self.judged_length(hold) >= DEADLOCK_MIN)
-            .filter(|hold| self.group(hold).is_steady())
             .filter(|hold| self.was_lock_available(&(hold.from..hold.until)))
             .collect()
     }
@@ -302,8 +301,13 @@ impl<'a> Recovery<'a> {
     fn is_overlong(&self, hold: &ObservedHold, awaited: &ObservedHold) -> bool {
         let length = self.judged_length(hold);
         let group = self.group(hold);
-        percentile(group.lengths(), 25).is_some_and(|brief| length >= brief * DEADLOCK_FACTOR)
-            || group
+        let brief = percentile(group.lengths(), 25).filter(|_| group.is_steady());
+        if brief.is_some_and(|brief| length >= brief * DEADLOCK_FACTOR) {
+            return true;
+        }
+        // Such a service completes too few holds for steady use. The release tells it from a leader.
+        hold.is_released
+            && group
                 .work_together_with(self.group(awaited))
                 .is_some_and(|work| length >= work.mul_f64(MARGIN))
     }

@@ -312,3 +312,14 @@ fn migration_that_waits_between_its_steps_is_not_reported() {
     scene.hold(0, "a", 2_001..2_100);
     assert_eq!(scene.stalls(), []);
 }
+
+/// The bug: with work of a second, no process completed enough holds for steady use.
+#[test]
+fn deadlock_is_reported_even_if_the_work_was_completed_only_once() {
+    let mut scene = Scene::new();
+    scene.ask(0, "a", 42_000);
+    scene.hold(0, "b", 42_100..43_100);
+    scene.send(0, 43_110, "DEL a");
+    scene.wait_for_each_other(45_000, 2_100);
+    assert_eq!(scene.stalls(), [StallKind::Deadlock]);
+}
