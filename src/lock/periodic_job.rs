@@ -213,6 +213,9 @@ impl PeriodicJob {
         let since_1970 = tick.duration_since(UNIX_EPOCH).unwrap_or_default();
         // Counted before the attempt, because `leave` counts from the acquisition.
         let claim_time = self.terms.claim_time(since_1970, self.now());
+        let is_near = claim_time <= LEAVE_DURATION_MAX;
+        ensure_in_range("tick", tick, is_near, "less than a year ahead")
+            .map_err(|error| TickError::NotClaimed(error.into()))?;
         let Some(claim) = self.acquire_claim(since_1970).await? else {
             return Ok(TickOutcome::AlreadyClaimed);
         };

@@ -258,5 +258,8 @@ async fn bad_options_get_an_error_before_any_tick_is_claimed() {
         assert!(error.to_string().contains(name), "{error}");
         assert_eq!(run(&bad, tick).await, Err(TickError::NotClaimed(error)));
     }
+    let distant = run(&job(), tick + SECOND * 400 * 86_400).await;
+    let message = distant.unwrap_err().to_string();
+    assert!(message.ends_with("less than a year ahead"), "{message}");
     assert_eq!(run(&job(), tick).await, Ok(Ran(())));
 }
