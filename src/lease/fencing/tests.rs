@@ -178,9 +178,9 @@ async fn a_client_with_a_lagging_clock_raises_its_fencing_token_only_once() {
         last = token;
     }
     // Each of the six locks reads the floor. One lock also reads the score and the floor, to pick a
-    // second and higher token.
+    // second and higher token. Each of the two clients tries the command when it connects.
     let reads = command_counts(&cluster, 0)["zscore"];
-    assert!(reads <= 6 + 3, "{reads} reads on one node");
+    assert!(reads <= 6 + 3 + 2, "{reads} reads on one node");
     assert!(last < first + SECOND, "no faster than they must");
 }
 
