@@ -61,7 +61,7 @@ groups:
       - alert: RedlockJobOverdue
         expr: >-
           last_over_time(redlock_lock_exit_code[7d])
-          unless on (lock) last_over_time(redlock_lock_exit_code[26h])
+          unless on (lock) last_over_time(redlock_lock_exit_code[24h])
         labels: { severity: warning }
         annotations:
           summary: The job {{ $labels.lock }} has stopped finishing its runs

@@ -102,17 +102,18 @@ tests:
           - exp_labels: { severity: warning, lock: nightly, instance: web-1 }
             exp_annotations: { summary: The last run of nightly failed with exit code 4 }
 
-  - name: a nightly job that max_hold ends or whose program is missing, beside one that finishes
+  - name: a nightly job that max_hold ends or whose program is missing for one night, beside one that finishes
     interval: 1h
     input_series:
       - series: redlock_lock_exit_code{lock="hangs", instance="web-1"}
-        values: 0x21
+        values: 0x21 _x26 0x21
       - series: redlock_lock_exit_code{lock="finishes", instance="web-1"}
         values: 0x21 _x2 0x21 _x2 0x21
     alert_rule_test:
-      - { alertname: RedlockJobOverdue, eval_time: 46h, exp_alerts: [] }
+      - { alertname: RedlockJobOverdue, eval_time: 44h, exp_alerts: [] }
+      - { alertname: RedlockJobOverdue, eval_time: 49h, exp_alerts: [] }
       - alertname: RedlockJobOverdue
-        eval_time: 48h
+        eval_time: 46h
         exp_alerts:
           - exp_labels: { severity: warning, lock: hangs, instance: web-1 }
             exp_annotations: { summary: The job hangs has stopped finishing its runs }
