@@ -98,6 +98,19 @@ async fn a_hung_minority_a_blocked_runtime_and_a_short_wait_are_not_overload() {
     assert_eq!(redlock(&service).stats().held_back, 0);
 }
 
+/// A round that timed out does not tell how long the next one takes, so nobody makes way for it.
+#[tokio::test(start_paused = true)]
+async fn the_waiters_of_a_free_lock_get_it_after_a_pause_of_more_than_half_their_wait() {
+    let service = Service::start(1).await;
+    let call = Call {
+        name: Some("free"),
+        ..Call::new(LockKind::Mutex).with_max_wait(SECOND)
+    };
+    let pausing = service.pause_nodes(MILLISECOND * 550);
+    let ((), results) = join(pausing, service.burst(call, 20)).await;
+    assert_eq!(results.into_iter().find_map(|result| result.error), None);
+}
+
 /// The first future has the only permit, and the others are next in line.
 #[tokio::test(start_paused = true)]
 async fn futures_that_are_not_polled_delay_other_locks_by_at_most_a_second() {

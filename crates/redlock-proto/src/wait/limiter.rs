@@ -42,7 +42,9 @@ const FORGET_DIVISOR: u32 = 64;
 pub(super) struct AttemptLimiter<W> {
     pub(super) node_timeout: Duration,
     /// How long the latest round took, or at least took if it timed out.
-    pub(super) latest_round: Duration,
+    latest_round: Duration,
+    /// How long the latest round took that a quorum answered.
+    pub(super) answered_round: Duration,
     /// The limit, which applies until it lapses.
     limit: Option<Limit>,
     /// The permits in use, by their expiry and their caller's number.
@@ -120,6 +122,7 @@ impl<W> AttemptLimiter<W> {
         Self {
             node_timeout,
             latest_round: Duration::ZERO,
+            answered_round: Duration::ZERO,
             limit: None,
             permits: BTreeSet::new(),
             held_back: BTreeMap::new(),
@@ -206,6 +209,7 @@ impl<W> AttemptLimiter<W> {
         self.advance_to(now);
         if round.answered_at.is_some() {
             self.latest_round = took;
+            self.answered_round = took;
             if let Some(limit) = &mut self.limit {
                 limit.handle_answered(took, self.node_timeout, now);
             }

@@ -444,7 +444,7 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
             began, deadline, ..
         } = self.terms;
         // One round more is the margin for rounds that take longer than the latest.
-        let needed = queues.limiter.latest_round * (ROUNDS_PER_ATTEMPT + 1);
+        let needed = queues.limiter.answered_round * (ROUNDS_PER_ATTEMPT + 1);
         deadline.saturating_sub(needed.min(began.until(deadline) / 2))
     }
 
