@@ -427,14 +427,20 @@ impl NodeGroup {
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
     /// before this call. `handle` is called with the vote of each reply that is awaited.
+    ///
+    /// The stall timeout follows the command's `ttl` if that is shorter than the client's, so that
+    /// a dead connection is replaced before the keys expire. No watchdog repeats an extension.
     pub(crate) fn send_extension<H: Fn(NodeId, Vote) + Clone>(
         &self,
         nodes: NodeSet,
         command: &Command<KeyReply>,
+        ttl: Ttl,
         sent_at: Moment,
         handle: H,
     ) -> Fanout<impl Future<Output = Reply<KeyReply>> + Unpin + use<H>> {
+        let timeouts = SilenceTimeouts::new(self.settings.node_timeout(), ttl);
         self.fan_out(nodes, Node::open_link, |node, link| {
+            link.mux.limit_stall_timeout(timeouts.stalled);
             let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
             link.mux.send(command.clone()).map(move |reply| {

@@ -26,7 +26,7 @@ impl SharedLease {
         let command = extend(claim, &self.token, ttl);
         let lease = Arc::downgrade(self);
         let all = nodes.settings.quorum.all_nodes();
-        let mut fanout = nodes.send_extension(all, &command, sent_at, move |node, vote| {
+        let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, move |node, vote| {
             if let Some(lease) = lease.upgrade() {
                 lease.handle_vote(node, vote, |hold, now| {
                     hold.handle_extended(node, sent_at, ttl, vote, now);

@@ -53,7 +53,7 @@ impl TokenKeys<'_> {
         }
         let targets = quorum.all_nodes().without(rolled_back);
         let command = build_command(self.claim, &self.token, terms.ttl);
-        let mut fanout = nodes.send_extension(targets, &command, sent_at, |_, _| {});
+        let mut fanout = nodes.send_extension(targets, &command, terms.ttl, sent_at, |_, _| {});
         let limit = sent_at.until(deadline).saturating_sub(terms.min_validity);
         let round = fanout.wait_until_won_or_denied(limit, |_, _| {}).await;
         nodes.detach_replies(fanout.pending);

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use redis::{ErrorKind, RedisResult};
 use tokio::io::AsyncWrite;
@@ -33,6 +34,8 @@ pub(crate) struct Driver<B: Batching> {
     stall_detector: StallDetector,
     /// A copy of the timeouts in the shared state, taken at the last write.
     timeouts: Option<SilenceTimeouts>,
+    /// The longest stall timeout that the calls written since the last read allow.
+    stall_timeout_max: Duration,
     /// Scratch buffer for the wake-ups that result from a read. Empty between polls.
     ready: Vec<DeferredWake<B>>,
     /// Scratch buffer for the calls of the next write. Empty between polls.
@@ -89,6 +92,7 @@ impl<B: Batching> Driver<B> {
             read_buffer: ReadBuffer::default(),
             stall_detector: StallDetector::default(),
             timeouts: None,
+            stall_timeout_max: Duration::MAX,
             ready: Vec::new(),
             calls: Vec::new(),
             written: 0,
@@ -119,9 +123,10 @@ impl<B: Batching> Driver<B> {
 
     /// Marks the connection if it is silent, and abandons it if it has stalled.
     fn check_stall(&mut self, stream: &MonitoredStream, cx: &mut Context<'_>) -> RedisResult<()> {
-        let Some(timeouts) = self.timeouts else {
+        let Some(mut timeouts) = self.timeouts else {
             return Ok(());
         };
+        timeouts.stalled = timeouts.stalled.min(self.stall_timeout_max);
         if self.stall_detector.poll_stalled(timeouts, cx).is_ready() {
             stream.handle_fault(classify_errors::from_stall(timeouts.stalled));
             stream.status().abandon();
@@ -141,6 +146,7 @@ impl<B: Batching> Driver<B> {
     ) -> Poll<RedisResult<()>> {
         ready!(self.read_buffer.poll_fill(cx, stream))?;
         self.stall_detector.handle_read();
+        self.stall_timeout_max = Duration::MAX;
         self.batching.decode(&mut self.read_buffer)?;
         let mut state = self.shared.state.lock();
         self.batching.deliver(&mut LockedCalls {
@@ -208,6 +214,8 @@ impl<B: Batching> Driver<B> {
         }
         state.waits_for_more = self.calls.len() > 1;
         self.timeouts = state.timeouts;
+        let allowed = std::mem::replace(&mut state.stall_timeout_max, Duration::MAX);
+        self.stall_timeout_max = self.stall_timeout_max.min(allowed);
         if std::mem::take(&mut state.has_new_settings) {
             self.batching.apply_settings(state.settings);
         }

@@ -57,6 +57,8 @@ struct State<B: Batching> {
     has_new_settings: bool,
     /// How long the connection may be without a reply. `None` waits indefinitely.
     timeouts: Option<SilenceTimeouts>,
+    /// The longest stall timeout that the queued calls allow.
+    stall_timeout_max: Duration,
     /// Whether the driver yields before its next write, so that runnable tasks can queue their
     /// commands first. Set after a write of several calls. Without yielding, a runtime with two
     /// threads hardly batches, because an idle thread runs the driver at once: with 64 tasks, a
@@ -97,6 +99,7 @@ impl<B: Batching> Multiplexer<B> {
             settings: B::Settings::default(),
             has_new_settings: false,
             timeouts: None,
+            stall_timeout_max: Duration::MAX,
             waits_for_more: false,
             ended: None,
             detached: None,
@@ -159,6 +162,12 @@ impl<B: Batching> Multiplexer<B> {
     /// before it is abandoned.
     pub(super) fn set_silence_timeouts(&self, timeouts: SilenceTimeouts) {
         self.0.state.lock().timeouts = Some(timeouts);
+    }
+
+    /// Lowers the stall timeout to at most `limit`, from the next write until the next reply.
+    pub(crate) fn limit_stall_timeout(&self, limit: Duration) {
+        let mut state = self.0.state.lock();
+        state.stall_timeout_max = state.stall_timeout_max.min(limit);
     }
 
     /// Hints that this process is about to queue more commands. The driver then tries to send them

@@ -93,6 +93,25 @@ async fn holders_survive_dead_connections_and_locking_resumes_after_the_stall_ti
     }
 }
 
+/// The same for a holder that extends its lock itself, as the clients of `redlock serve` do.
+#[tokio::test(start_paused = true)]
+async fn holders_that_extend_a_short_ttl_survive_dead_connections() {
+    for ttl in [2, 3, 5, 10].map(|seconds| SECOND * seconds) {
+        let service = Service::start(1).await;
+        let lock = service.clients[0].redlock.token_lock("token").unwrap();
+        let token = lock.take("", ttl).await.unwrap().token;
+        sleep(ttl / 3).await;
+        for node in 0..NODES {
+            service.clients[0].sockets.stall_connections(node, FOR_EVER);
+        }
+        let expiry = service.now() + ttl * 2 / 3;
+        while let Err(error) = lock.extend(&token, ttl).await {
+            assert!(service.now() < expiry, "a TTL of {ttl:?}: {error}");
+            sleep(MILLISECOND * 50).await;
+        }
+    }
+}
+
 /// The rule of docs/configuration.md: a TTL of `1.5 * (outage + 3 s)` survives the outage. For one
 /// of the holders, the outage begins just before a renewal.
 #[tokio::test(start_paused = true)]
