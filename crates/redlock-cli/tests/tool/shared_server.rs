@@ -17,6 +17,7 @@ fn renamed_commands_fail_the_health_check_but_do_not_stop_locking() {
     let doctor = scene.run("doctor --sample=0s");
     doctor.prints(1, &documented("`DEL` and `PEXPIRE` are renamed"));
     doctor.prints(1, "…: DEL, PEXPIRE, ZREM\n…");
+    doctor.prints(1, "…locks can fail on the servers that lack commands\n");
     scene.run("run --no-wait job -- touch ran").ends(0);
     assert!(scene.has("ran"));
     let (proxy, _) = serve(&scene, "");

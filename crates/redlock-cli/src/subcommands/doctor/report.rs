@@ -116,6 +116,13 @@ fn closing_summary(nodes: &[SurveyedNode], quorum: QuorumStatus) -> String {
             }
             None => format!("{vote}; this host cannot acquire locks"),
         },
+        _ if nodes
+            .iter()
+            .filter_map(|node| node.facts.as_ref())
+            .any(|facts| !facts.missing_commands().is_empty()) =>
+        {
+            format!("{vote}; locks can fail on the servers that lack commands")
+        }
         0 => format!("{vote}; locking works, but one more node failure would stop it"),
         1 => format!("{vote}; locking works, and tolerates 1 more node failure"),
         losses => format!("{vote}; locking works, and tolerates {losses} more node failures"),
