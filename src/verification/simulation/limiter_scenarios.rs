@@ -98,6 +98,21 @@ async fn a_hung_minority_a_blocked_runtime_and_a_short_wait_are_not_overload() {
     assert_eq!(redlock(&service).stats().held_back, 0);
 }
 
+/// The bug: the distance counted as time in a queue, so the limit took seconds to grow.
+#[tokio::test(start_paused = true)]
+async fn a_short_pause_of_far_nodes_fails_no_waiting_call() {
+    let service = Service::start(1).await;
+    service.add_distance(FAR);
+    let call = Call::new(LockKind::Mutex).with_max_wait(SECOND * 2);
+    let pausing = async {
+        sleep(SECOND).await;
+        service.pause_nodes(MILLISECOND * 350).await;
+    };
+    let (results, ()) = join(service.offer(call, 200.0, SECOND * 4), pausing).await;
+    let failed = results.iter().filter(|result| result.error.is_some());
+    assert_eq!(failed.count(), 0);
+}
+
 /// A round that timed out does not tell how long the next one takes, so nobody makes way for it.
 #[tokio::test(start_paused = true)]
 async fn the_waiters_of_a_free_lock_get_it_after_a_pause_of_more_than_half_their_wait() {

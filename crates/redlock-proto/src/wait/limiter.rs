@@ -45,6 +45,8 @@ pub(super) struct AttemptLimiter<W> {
     latest_round: Duration,
     /// How long the latest round took that a quorum answered.
     pub(super) answered_round: Duration,
+    /// The shortest round ever. A round has spent the rest of its time in queues.
+    distance: Duration,
     /// The limit, which applies until it lapses.
     limit: Option<Limit>,
     /// The permits in use, by their expiry and their caller's number.
@@ -65,8 +67,7 @@ struct Limit {
     /// not lower it again.
     lowered_at: Moment,
     paused_until: Moment,
-    /// The shortest recent round, which stands for the distance to the nodes, and when the last
-    /// round ended.
+    /// The shortest recent round, and when the last round ended.
     shortest_round: Duration,
     measured_at: Moment,
 }
@@ -123,6 +124,7 @@ impl<W> AttemptLimiter<W> {
             node_timeout,
             latest_round: Duration::ZERO,
             answered_round: Duration::ZERO,
+            distance: Duration::MAX,
             limit: None,
             permits: BTreeSet::new(),
             held_back: BTreeMap::new(),
@@ -210,8 +212,9 @@ impl<W> AttemptLimiter<W> {
         if round.answered_at.is_some() {
             self.latest_round = took;
             self.answered_round = took;
+            self.distance = self.distance.min(took);
             if let Some(limit) = &mut self.limit {
-                limit.handle_answered(took, self.node_timeout, now);
+                limit.handle_answered(took, self.distance, self.node_timeout, now);
             }
         } else {
             self.latest_round = took.max(self.latest_round);
@@ -318,13 +321,20 @@ impl Limit {
 
     /// Raises the limit after a fast round. Queues grow in proportion to the attempts in flight, so
     /// the limit grows per round trip by the factor that leads to the target, and at most doubles.
-    fn handle_answered(&mut self, took: Duration, node_timeout: Duration, now: Moment) {
+    fn handle_answered(
+        &mut self,
+        took: Duration,
+        distance: Duration,
+        node_timeout: Duration,
+        now: Moment,
+    ) {
         let forgotten = self.measured_at.until(now) / FORGET_DIVISOR;
         self.shortest_round = took.min(self.shortest_round + forgotten);
         self.measured_at = now;
         let spare = self.target_round(node_timeout).saturating_sub(took);
-        let growth = if spare < took {
-            spare.div_duration_f64(took)
+        let queued = took - distance;
+        let growth = if spare < queued {
+            spare.div_duration_f64(queued)
         } else {
             1.0
         };

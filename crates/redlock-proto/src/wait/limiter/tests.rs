@@ -74,11 +74,11 @@ fn fast_rounds_raise_the_limit_by_the_time_that_they_leave_unused() {
     let mut limiter = limited();
     limiter.answer_round(250, 300);
     assert_eq!(limiter.attempts(), Some(2.0));
-    // The target is 150 ms.
-    limiter.answer_round(200, 300);
-    assert_eq!(limiter.attempts(), Some(2.5));
+    // The target is 150 ms. This round has queued for 80 ms, and leaves 20 ms.
+    limiter.answer_round(170, 300);
+    assert_eq!(limiter.attempts(), Some(2.25));
     limiter.answer_round(100, 300);
-    assert_eq!(limiter.attempts(), Some(2.5));
+    assert_eq!(limiter.attempts(), Some(2.25));
 }
 
 #[test]
