@@ -10,7 +10,7 @@
 # pages, and charts are copied to docs/performance/. A missed target is a result, and does not stop the script.
 set -eu
 
-PARTS="bench compare counts contention fleet held"
+PARTS="bench compare counts contention fleet held overload"
 
 cd "$(dirname -- "$0")/.."
 pages="docs/performance.md benches/RESULTS.md"
@@ -39,6 +39,7 @@ measure() {
     contention) transcript contention contention tasks processes && transcript waiters contention clients ;;
     fleet) transcript fleet fleet --clients 1000 --only idle ;;
     held) transcript held held_locks ;;
+    overload) cargo run -q --release -p redlock-bench --bin overload -- --out "$out" ;;
     *) echo "no part $1; the parts are: $PARTS" >&2 && exit 64 ;;
     esac
 }

@@ -87,7 +87,7 @@ impl Chart {
         }
         let mut legend_y = TOP + 10.0;
         for (side, points) in lines {
-            let (colour, label) = style(side);
+            let (colour, label) = side.chart_style();
             let points: Vec<String> = points
                 .iter()
                 .map(|(x, y)| format!("{:.1} {:.1}", at_x(*x), at_y(*y)))
@@ -106,22 +106,6 @@ impl Chart {
         let y = TOP.midpoint(BOTTOM);
         let upright = format!("transform=\"translate(20 {y}) rotate(-90)\" text-anchor=\"middle\"");
         picture.add("text", upright, self.y_title);
-    }
-}
-
-/// Returns the colour of a side, and its label in the legend. Colour-blind readers can tell the
-/// colours apart.
-fn style(side: Side) -> (&'static str, &'static str) {
-    if side == Side::Ours {
-        ("#0072b2", "redlock-quorum")
-    } else if side == Side::NoFencing {
-        ("#56b4e9", "redlock-quorum without fencing")
-    } else if side == Side::Baseline {
-        ("#000000", "baseline: the bare commands")
-    } else if side == Side::Rslock {
-        ("#d55e00", "the crate rslock")
-    } else {
-        ("#cc79a7", "the crate redlock 2")
     }
 }
 

@@ -72,6 +72,23 @@ pub const REPLAYS: [(Side, Side); 5] = [
 ];
 
 impl Side {
+    /// Returns the colour of this side in a chart, and its label in the legend. Colour-blind readers
+    /// can tell the colours apart.
+    #[must_use]
+    pub fn chart_style(self) -> (&'static str, &'static str) {
+        if self == Self::Ours {
+            ("#0072b2", "redlock-quorum")
+        } else if self == Self::NoFencing {
+            ("#56b4e9", "redlock-quorum without fencing")
+        } else if self == Self::Baseline {
+            ("#000000", "baseline: the bare commands")
+        } else if self == Self::Rslock {
+            ("#d55e00", "the crate rslock")
+        } else {
+            ("#cc79a7", "the crate redlock 2")
+        }
+    }
+
     /// Connects this side to the nodes. Only the redlock-quorum sides use `builder`.
     ///
     /// # Errors

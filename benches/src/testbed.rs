@@ -13,12 +13,6 @@ use tokio::runtime::{Builder, Handle};
 use crate::batch::{self, Sample};
 use crate::plan::{Cell, Condition, FaultKind, Runtime};
 
-/// The number of tasks from which a client gets [`OVERLOAD_TIMEOUT`] as its `node_timeout`.
-const OVERLOAD_TASKS: usize = 4096;
-/// Thousands of tasks wait so long for the CPU and for each other that some replies take longer
-/// than the default `node_timeout`. The baseline has no timeout at all.
-const OVERLOAD_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Handles to the two tokio runtimes under test. The multi-thread runtime is the program's main
 /// runtime. The current-thread runtime runs on a separate thread.
 #[derive(Clone)]
@@ -61,7 +55,6 @@ pub(crate) struct Testbed {
 struct ClientKey {
     runtime: Runtime,
     side: Side,
-    is_overloaded: bool,
 }
 
 impl Testbed {
@@ -95,7 +88,6 @@ impl Testbed {
         let connection = ClientKey {
             runtime: condition.runtime,
             side,
-            is_overloaded: condition.tasks >= OVERLOAD_TASKS,
         };
         if !self.connected.contains_key(&connection) {
             let urls = if condition.round_trip.is_zero() {
@@ -103,11 +95,7 @@ impl Testbed {
             } else {
                 self.nodes.urls(0)
             };
-            let mut builder = Redlock::builder();
-            if connection.is_overloaded {
-                builder = builder.node_timeout(OVERLOAD_TIMEOUT);
-            }
-            let connect = async move { side.connect(&urls, builder).await };
+            let connect = async move { side.connect(&urls, Redlock::builder()).await };
             let locker = runtime.spawn(connect).await??;
             self.connected.insert(connection, locker);
         }
