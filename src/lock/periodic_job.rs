@@ -91,7 +91,7 @@ impl PeriodicJob {
             locking: LockOptions::new(coordinator, claim),
             terms: DEFAULT_TERMS,
         };
-        // The name must leave room for a tick.
+        // Reject a name that is too long once the time of a tick is appended.
         job.claim_options(job.now())?;
         Ok(job)
     }
