@@ -89,7 +89,7 @@ check_clients() {
 # client that waits for less than a quarantine, and `mkdir` fails if another job is running.
 # shellcheck disable=SC2016 # expanded in the pod
 LOAD='
-job="mkdir /work/running && read now _ </proc/uptime && echo job \$now && sleep 0.5 && rmdir /work/running"
+job="mkdir /shared/running && read now _ </proc/uptime && echo job \$now && sleep 0.5 && rmdir /shared/running"
 for nodes; do
     export REDLOCK_NODES=$nodes
     for ttl in 10s 15s 20s; do
@@ -119,7 +119,7 @@ spec:
         - name: LOAD
           value: |$(sed '2,$s/^/            /' <<<"$LOAD")
       envFrom: [{ secretRef: { name: lock-client, optional: true } }]
-      volumeMounts: [{ name: work, mountPath: /work }]
+      volumeMounts: [{ name: work, mountPath: /shared }]
       securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
 END
     kubectl wait --for condition=Ready pod/load --timeout 5m
