@@ -1,8 +1,8 @@
 //! A stale holder and the current holder each make a read-modify-write. The tests pause both before
 //! each request, in every order, and check that no accepted update is lost.
 //!
-//! `scripts/stores.sh` runs the tests, with a PostgreSQL server in `POSTGRES`, and the socket of a
-//! MariaDB server in `MARIADB`.
+//! `scripts/stores.sh` runs the tests, with a PostgreSQL server in `POSTGRES`, and the sockets of
+//! two other servers in `MARIADB` and `MYSQL`.
 
 mod mariadb;
 

@@ -17,6 +17,10 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS account (
 const CHANGED_ROWS: CapabilityFlags = CapabilityFlags::empty();
 const MATCHED_ROWS: CapabilityFlags = CapabilityFlags::CLIENT_FOUND_ROWS;
 
+/// The environment variables with the sockets of the servers.
+const MARIADB: &str = "MARIADB";
+const SERVERS: [&str; 2] = [MARIADB, "MYSQL"];
+
 /// The statements that stamp, read and write.
 type Recipe = [&'static str; 3];
 
@@ -28,8 +32,8 @@ const STAMP_ON_WRITE: Recipe = [
 ];
 
 /// Connects, and resets the account. Each test has its own database.
-fn connect(database: &str, counting: CapabilityFlags) -> Conn {
-    let socket = std::env::var("MARIADB").expect("scripts/stores.sh sets MARIADB");
+fn connect(server: &str, database: &str, counting: CapabilityFlags) -> Conn {
+    let socket = std::env::var(server).expect("scripts/stores.sh sets the variable");
     let options = OptsBuilder::new().socket(Some(socket));
     let mut connection = Conn::new(options.additional_capabilities(counting)).unwrap();
     for statement in [
@@ -84,10 +88,15 @@ impl Progress {
 }
 
 /// Lets both holders withdraw 10 in each of the 20 orders. Returns how many orders lose an update.
-fn lost_updates(recipe: Recipe, fences: [i64; 2], counting: CapabilityFlags) -> usize {
+fn lost_updates(
+    server: &str,
+    recipe: Recipe,
+    fences: [i64; 2],
+    counting: CapabilityFlags,
+) -> usize {
     let mut lost = 0;
     for order in orders(6).filter(|order| order.iter().sum::<usize>() == 3) {
-        let mut sessions = [(); 2].map(|()| connect("orders", counting));
+        let mut sessions = [(); 2].map(|()| connect(server, "orders", counting));
         let mut holders = [Progress::Locked; 2];
         for &next in &order {
             holders[next] = holders[next].step(&mut sessions[next], recipe, fences[next], 10);
@@ -103,9 +112,12 @@ fn lost_updates(recipe: Recipe, fences: [i64; 2], counting: CapabilityFlags) -> 
 #[tokio::test]
 async fn no_update_is_lost_wherever_a_holder_is_paused() {
     let fences = stale_and_current().await.map(|guard| guard.fence());
-    for counting in [CHANGED_ROWS, MATCHED_ROWS] {
-        assert_eq!(lost_updates(statements("MySQL"), fences, counting), 0);
-        assert_ne!(lost_updates(STAMP_ON_WRITE, fences, counting), 0);
+    for server in SERVERS {
+        for counting in [CHANGED_ROWS, MATCHED_ROWS] {
+            let lost = |recipe| lost_updates(server, recipe, fences, counting);
+            assert_eq!(lost(statements("MySQL")), 0, "{server}");
+            assert_ne!(lost(STAMP_ON_WRITE), 0, "{server}");
+        }
     }
 }
 
@@ -113,20 +125,23 @@ async fn no_update_is_lost_wherever_a_holder_is_paused() {
 /// refusal.
 #[test]
 fn the_holder_may_stamp_twice_and_write_an_unchanged_balance() {
-    let mut database = connect("unchanged", CHANGED_ROWS);
-    for _ in 0..2 {
-        let mut holder = Progress::Locked;
-        for _ in 0..3 {
-            holder = holder.step(&mut database, statements("MySQL"), 1, 0);
+    for server in SERVERS {
+        let mut database = connect(server, "unchanged", CHANGED_ROWS);
+        for _ in 0..2 {
+            let mut holder = Progress::Locked;
+            for _ in 0..3 {
+                holder = holder.step(&mut database, statements("MySQL"), 1, 0);
+            }
+            assert_eq!(holder, Progress::Accepted, "{server}");
         }
-        assert_eq!(holder, Progress::Accepted);
     }
 }
 
+/// Only MariaDB has `innodb_snapshot_isolation`.
 #[test]
 fn the_current_holder_is_accepted_after_a_serialization_error() {
     let [stamp, _, _] = statements("MySQL");
-    let [mut stale, mut current] = [(); 2].map(|()| connect("snapshots", CHANGED_ROWS));
+    let [mut stale, mut current] = [(); 2].map(|()| connect(MARIADB, "snapshots", CHANGED_ROWS));
     let begin = "ROLLBACK; SET innodb_snapshot_isolation = ON; BEGIN; SELECT * FROM account";
     current.query_drop(begin).unwrap();
     stale.exec_drop(stamp, parameters(1, 0)).unwrap();
