@@ -41,8 +41,6 @@ const FORGET_DIVISOR: u32 = 64;
 #[derive(Debug)]
 pub(super) struct AttemptLimiter<W> {
     pub(super) node_timeout: Duration,
-    /// How long the latest round took, or at least took if it timed out.
-    latest_round: Duration,
     /// How long the latest round took that a quorum answered.
     pub(super) answered_round: Duration,
     /// The shortest round ever. A round has spent the rest of its time in queues.
@@ -122,7 +120,6 @@ impl<W> AttemptLimiter<W> {
     pub(super) fn new(node_timeout: Duration) -> Self {
         Self {
             node_timeout,
-            latest_round: Duration::ZERO,
             answered_round: Duration::ZERO,
             distance: Duration::MAX,
             limit: None,
@@ -210,14 +207,12 @@ impl<W> AttemptLimiter<W> {
         }
         self.advance_to(now);
         if round.answered_at.is_some() {
-            self.latest_round = took;
             self.answered_round = took;
             self.distance = self.distance.min(took);
             if let Some(limit) = &mut self.limit {
                 limit.handle_answered(took, self.distance, self.node_timeout, now);
             }
         } else {
-            self.latest_round = took.max(self.latest_round);
             // A round that had little time, or no connections, does not show that nodes are slow.
             let slow = (self.limit.as_ref()).map_or(self.node_timeout, |limit| {
                 limit.target_round(self.node_timeout)
@@ -266,7 +261,7 @@ impl<W> AttemptLimiter<W> {
             return Some(*oldest);
         }
         let (newest, (_, deadline)) = self.held_back.last_key_value()?;
-        (self.now + self.latest_round <= *deadline).then_some(*newest)
+        (self.now + self.answered_round <= *deadline).then_some(*newest)
     }
 
     /// Takes the next caller if a permit is free. Each caller that takes or returns a permit wakes
