@@ -98,7 +98,8 @@ async fn a_hung_minority_a_blocked_runtime_and_a_short_wait_are_not_overload() {
     assert_eq!(redlock(&service).stats().held_back, 0);
 }
 
-/// The bug: the distance counted as time in a queue, so the limit took seconds to grow.
+/// The bugs: the distance counted as time in a queue, and a long round trip raised the limit no
+/// further than a short one. So the limit took seconds to grow.
 #[tokio::test(start_paused = true)]
 async fn a_short_pause_of_far_nodes_fails_no_waiting_call() {
     let service = Service::start(1).await;
@@ -106,7 +107,7 @@ async fn a_short_pause_of_far_nodes_fails_no_waiting_call() {
     let call = Call::new(LockKind::Mutex).with_max_wait(SECOND * 2);
     let pausing = async {
         sleep(SECOND).await;
-        service.pause_nodes(MILLISECOND * 350).await;
+        service.pause_nodes(MILLISECOND * 700).await;
     };
     let (results, ()) = join(service.offer(call, 200.0, SECOND * 4), pausing).await;
     let failed = results.iter().filter(|result| result.error.is_some());

@@ -8,7 +8,7 @@
 //! - There is no limit until a round times out, and none once the overload has been over for
 //!   [`LAPSE`].
 //! - A timeout lowers the limit to one attempt, or halves a limit that is already that low. The
-//!   nodes can then catch up. Fast rounds raise the limit again, by up to double per round trip.
+//!   nodes can then catch up. Fast rounds raise the limit again, exponentially.
 //! - A limit below one means a pause between two attempts. With many clients, even one attempt of
 //!   each can be too much for the nodes.
 //!
@@ -36,6 +36,11 @@ const LIMIT_MIN: f64 = 0.2;
 /// The shortest round is forgotten at this fraction of the time that passes. Otherwise no round
 /// would be fast again after the distance to the nodes has grown.
 const FORGET_DIVISOR: u32 = 64;
+
+/// A round trip at most doubles the limit, because many clients raise their limits at once. To
+/// distant nodes, each such fraction of the node timeout counts as a round trip. Otherwise calls
+/// would be held back for seconds after a short pause of those nodes.
+const GROWTH_DIVISOR: u32 = 8;
 
 /// The attempt limiter of one client. `W` is the handle that wakes a caller.
 #[derive(Debug)]
@@ -315,7 +320,7 @@ impl Limit {
     }
 
     /// Raises the limit after a fast round. Queues grow in proportion to the attempts in flight, so
-    /// the limit grows per round trip by the factor that leads to the target, and at most doubles.
+    /// the limit grows per round trip by the factor that leads to the target.
     fn handle_answered(
         &mut self,
         took: Duration,
@@ -328,11 +333,8 @@ impl Limit {
         self.measured_at = now;
         let spare = self.target_round(node_timeout).saturating_sub(took);
         let queued = took - distance;
-        let growth = if spare < queued {
-            spare.div_duration_f64(queued)
-        } else {
-            1.0
-        };
+        let growth_max = distance.div_duration_f64(node_timeout / GROWTH_DIVISOR);
+        let growth = spare.div_duration_f64(queued).min(growth_max.max(1.0));
         self.attempts += growth * self.attempts.min(1.0);
     }
 }

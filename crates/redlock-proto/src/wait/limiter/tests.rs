@@ -72,13 +72,20 @@ fn only_a_round_that_waited_a_whole_node_timeout_for_the_nodes_starts_a_limit() 
 #[test]
 fn fast_rounds_raise_the_limit_by_the_time_that_they_leave_unused() {
     let mut limiter = limited();
-    limiter.answer_round(250, 300);
+    limiter.answer_round(280, 300);
     assert_eq!(limiter.attempts(), Some(2.0));
-    // The target is 150 ms. This round has queued for 80 ms, and leaves 20 ms.
-    limiter.answer_round(170, 300);
+    // The target is 135 ms. This round has queued for 92 ms, and leaves 23 ms.
+    limiter.answer_round(188, 300);
     assert_eq!(limiter.attempts(), Some(2.25));
     limiter.answer_round(100, 300);
     assert_eq!(limiter.attempts(), Some(2.25));
+}
+
+#[test]
+fn a_round_to_distant_nodes_raises_the_limit_further() {
+    let mut limiter = limited();
+    limiter.answer_round(250, 375);
+    assert_eq!(limiter.attempts(), Some(5.0));
 }
 
 #[test]
