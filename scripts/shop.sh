@@ -57,7 +57,7 @@ mistakes() {
     for variant in $variants; do
         case $variant in
             correct) expect correct '^CLEAN' "$seeds" ;;
-            ends-on-*) expect "$variant" 'steadily, but stopped' $most ;;
+            ends-on-*) expect "$variant" 'repeatedly, but stopped' $most ;;
             leaks-guard) expect "$variant" 'has not changed hands' $most ;;
             opposite-order) expect "$variant" 'deadlock at' $most ;;
             *) expect "$variant" 'the check failed: .* broken' $most ;;

@@ -18,8 +18,9 @@ const STEADY_SECONDS: usize = 3;
 /// A process that rests for this long after a release, and then locks again, has a recurring task.
 /// The steps of a migration follow each other more closely.
 const REST_MIN: Duration = Duration::from_secs(1);
-/// Locks that one instance releases within this time are taken to belong to the same task.
-const JOINT_RELEASE: Duration = Duration::from_millis(250);
+/// Two holds of one instance are taken to belong to the same task if their ends differ by at most
+/// their overlap divided by this number. Short holds of separate tasks would meet any fixed limit.
+const JOINT_RELEASE_DIVISOR: u64 = 8;
 /// How long after a pause or a partition the delayed commands of an instance reach the nodes.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
@@ -125,7 +126,9 @@ impl<'a> Usage<'a> {
                     continue;
                 }
                 overlaps += 1;
-                if ours.until.abs_diff(theirs.until) <= nanos(JOINT_RELEASE) {
+                if ours.until.abs_diff(theirs.until)
+                    <= (both.end - both.start) / JOINT_RELEASE_DIVISOR
+                {
                     lengths.push(length_of(&both));
                 }
             }

@@ -215,8 +215,8 @@ impl<'a> Recovery<'a> {
             (free_since, group.repeat_interval(self.log)?)
         };
         let text = format!(
-            "the service used {} steadily, but stopped at {} although it is still running: look \
-             for a worker that hangs or has ended on an error, or pass --finite-work if its work \
+            "the service used {} repeatedly, but stopped at {} although it is still running: \
+             look for a worker that hangs or has ended on an error, or pass --finite-work if its work \
              has run out",
             group.name().escape_debug(),
             self.format_time(since),

@@ -247,7 +247,7 @@ fn deadlock_of_a_slow_service_is_reported_if_it_outlasts_the_work_under_both_loc
             }
             scene.ask(0, "a", start);
             scene.hold(0, "b", start + 100..start + 100 + work);
-            scene.send(0, start + 200 + work, "DEL a");
+            scene.send(0, start + 120 + work, "DEL a");
         }
         assert_eq!(scene.stalls(), expected, "{work}");
     }
@@ -270,6 +270,23 @@ fn slow_independent_workers_are_no_deadlock() {
         }
         assert_eq!(scene.stalls(), [], "{lengths:?}");
     }
+}
+
+/// The bug: the short holds of two workers ended close enough together to pass for one task.
+#[test]
+fn independent_workers_that_are_sometimes_slow_are_no_deadlock() {
+    let mut scene = Scene::new();
+    for start in (0..60_000).step_by(3_000) {
+        if start == 45_000 {
+            scene.wait_for_each_other(start, 2_000);
+            continue;
+        }
+        scene.ask(0, "a", start);
+        scene.ask(0, "b", start + 100);
+        scene.send(0, start + 250, "DEL a");
+        scene.send(0, start + 350, "DEL b");
+    }
+    assert_eq!(scene.stalls(), []);
 }
 
 /// The bug: a worker that locked every 5 s was dead after two locks, and the run was clean.
