@@ -339,9 +339,7 @@ async fn check_invariants_periodically(world: Arc<World>) {
         if round % LEASE_CHECKS_PER_KEY_CHECK != 0 {
             continue;
         }
-        let late = internet.take_late_acquire_tokens();
-        late.into_iter()
-            .for_each(|owner| oracle.tolerate_leftover_key(owner));
+        tolerate_late_acquires(&world);
         let mut keys = world.lock_keys_on_servers();
         // Skip replicas, which only copy the keys of their master.
         keys.retain(|(server, ..)| !servers[*server].is_replica());
@@ -356,11 +354,20 @@ async fn check_invariants_periodically(world: Arc<World>) {
     }
 }
 
+/// Allows the keys that a server has set for a closed connection. No release can follow them there,
+/// so they stay until they expire.
+fn tolerate_late_acquires(world: &World) {
+    for token in world.network.take_late_acquire_tokens() {
+        world.oracle.tolerate_leftover_key(token);
+    }
+}
+
 /// Reports what is left after all clients have shut down. Lock keys must be gone almost at once,
 /// wait queues and tasks later.
 async fn check_for_leaks(world: &World) {
     let oracle = &world.oracle;
     tokio::time::sleep(LOCK_CLEANUP_MAX).await;
+    tolerate_late_acquires(world);
     for (server, key, owner) in world.lock_keys_on_servers() {
         if !oracle.is_key_allowed(&owner) {
             oracle.report_violation(&format!("server {server} still has {key} of {owner}"));
