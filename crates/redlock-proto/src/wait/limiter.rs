@@ -37,9 +37,9 @@ const LIMIT_MIN: f64 = 0.2;
 /// would be fast again after the distance to the nodes has grown.
 const FORGET_DIVISOR: u32 = 64;
 
-/// A round trip at most doubles the limit, because many clients raise their limits at once. To
-/// distant nodes, each such fraction of the node timeout counts as a round trip. Otherwise calls
-/// would be held back for seconds after a short pause of those nodes.
+/// A fast round adds at most one attempt to the limit, because many clients raise their limits at
+/// once. If the distance exceeds the node timeout divided by this number, the round may add that
+/// many times more. Otherwise calls would wait for seconds after a short pause of distant nodes.
 const GROWTH_DIVISOR: u32 = 8;
 
 /// The attempt limiter of one client. `W` is the handle that wakes a caller.
@@ -258,8 +258,8 @@ impl<W> AttemptLimiter<W> {
     }
 
     /// Returns the caller that gets the next permit: the oldest if it has time for a whole attempt,
-    /// and otherwise the newest if it has time for a round like the latest. Under lasting overload the
-    /// oldest caller is always about to time out, and such callers would waste all permits.
+    /// and otherwise the newest if it has time for a round like the last answered one. Under lasting
+    /// overload the oldest caller is always about to time out, and would waste the permit.
     fn next_caller(&self) -> Option<(Moment, u64)> {
         let (oldest, (_, deadline)) = self.held_back.first_key_value()?;
         if self.now + self.node_timeout * ROUNDS_PER_ATTEMPT <= *deadline {
