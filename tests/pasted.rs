@@ -84,8 +84,41 @@ fn doc_examples_that_need_only_a_client_succeed_on_in_process_nodes() {
         }
     }
     assert!(modules.len() >= 10, "{}", modules.len());
+    run_tests(&modules.concat());
+}
+
+/// Checks what the page says about the two clients.
+const BOTH_CLIENTS: &str = r#"
+#[tokio::test]
+async fn runs() -> anyhow::Result<()> {
+    let cluster = redlock_quorum::testing::LocalCluster::start(3)?;
+    let builder = Redlock::builder().nodes(cluster.urls());
+    let patient = builder.node_timeout(std::time::Duration::from_secs(2));
+    let (fenced, unfenced) = connect_both(patient).await?;
+
+    let reader = unfenced.lock_shared("catalog").await?;
+    assert_eq!(reader.fencing_token().get(), 0);
+    assert!(fenced.try_lock("catalog").await?.is_none());
+    reader.finish().await?;
+
+    let writer = fenced.lock("catalog").await?;
+    assert!(writer.fencing_token().get() > 0);
+    assert!(unfenced.try_lock_shared("catalog").await?.is_none());
+    Ok(writer.finish().await?)
+}
+"#;
+
+#[test]
+fn clients_with_and_without_fencing_respect_each_others_locks() {
+    let programs = blocks(include_str!("../docs/lock-types.md"), "rust");
+    let recipe = programs.iter().find(|code| code.contains("connect_both"));
+    run_tests(&format!("{}{BOTH_CLIENTS}", recipe.unwrap()));
+}
+
+/// Runs the tests of a library with this source.
+fn run_tests(source: &str) {
     let package = tempfile::tempdir().unwrap();
-    write(&package.path().join("src/lib.rs"), &modules.concat());
+    write(&package.path().join("src/lib.rs"), source);
     write_manifest(package.path(), RUNNER_DEPENDENCIES);
     cargo(package.path(), &["test", "--lib"]);
 }
