@@ -68,26 +68,7 @@ async fn runs() {
 }
 ";
 
-#[test]
-fn doc_examples_that_need_only_a_client_succeed_on_in_process_nodes() {
-    let mut modules = Vec::new();
-    for page in pages() {
-        let text = fs::read_to_string(&page).unwrap();
-        for program in blocks(&text, "rust") {
-            let Some((before, _)) = program.split_once(RUNNABLE) else {
-                continue;
-            };
-            let name = before.rsplit(' ').next().unwrap();
-            let runner = RUNNER.replace("EXAMPLE", name);
-            let number = modules.len();
-            modules.push(format!("pub mod {name}_{number} {{\n{program}{runner}}}\n"));
-        }
-    }
-    assert!(modules.len() >= 10, "{}", modules.len());
-    run_tests(&modules.concat());
-}
-
-/// Checks what the page says about the two clients.
+/// Calls `connect_both` on real servers, and checks what its page says about the two clients.
 const BOTH_CLIENTS: &str = r#"
 #[tokio::test]
 async fn runs() -> anyhow::Result<()> {
@@ -108,17 +89,29 @@ async fn runs() -> anyhow::Result<()> {
 }
 "#;
 
+/// All examples share one package, because cargo would reuse its test program for a second one.
 #[test]
-fn clients_with_and_without_fencing_respect_each_others_locks() {
+fn doc_examples_that_need_only_clients_succeed() {
+    let mut modules = Vec::new();
+    for page in pages() {
+        let text = fs::read_to_string(&page).unwrap();
+        for program in blocks(&text, "rust") {
+            let Some((before, _)) = program.split_once(RUNNABLE) else {
+                continue;
+            };
+            let name = before.rsplit(' ').next().unwrap();
+            let runner = RUNNER.replace("EXAMPLE", name);
+            let number = modules.len();
+            modules.push(format!("pub mod {name}_{number} {{\n{program}{runner}}}\n"));
+        }
+    }
+    assert!(modules.len() >= 10, "{}", modules.len());
     let programs = blocks(include_str!("../docs/lock-types.md"), "rust");
     let recipe = programs.iter().find(|code| code.contains("connect_both"));
-    run_tests(&format!("{}{BOTH_CLIENTS}", recipe.unwrap()));
-}
-
-/// Runs the tests of a library with this source.
-fn run_tests(source: &str) {
+    let recipe = recipe.unwrap();
+    modules.push(format!("pub mod both {{\n{recipe}{BOTH_CLIENTS}}}\n"));
     let package = tempfile::tempdir().unwrap();
-    write(&package.path().join("src/lib.rs"), source);
+    write(&package.path().join("src/lib.rs"), &modules.concat());
     write_manifest(package.path(), RUNNER_DEPENDENCIES);
     cargo(package.path(), &["test", "--lib"]);
 }
