@@ -38,8 +38,8 @@ const LIMIT_MIN: f64 = 0.2;
 const FORGET_DIVISOR: u32 = 64;
 
 /// A fast round adds at most one attempt to the limit, because many clients raise their limits at
-/// once. If the distance exceeds the node timeout divided by this number, the round may add that
-/// many times more. Otherwise calls would wait for seconds after a short pause of distant nodes.
+/// once. A round to distant nodes may add `distance / (node_timeout / GROWTH_DIVISOR)` attempts.
+/// Otherwise calls would wait for seconds after a short pause of those nodes.
 const GROWTH_DIVISOR: u32 = 8;
 
 /// The attempt limiter of one client. `W` is the handle that wakes a caller.
