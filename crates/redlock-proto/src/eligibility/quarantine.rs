@@ -468,6 +468,13 @@ impl EligibilityCheck<'_> {
         {
             return false;
         }
+        // This node may have been flushed along with `other`. A membership that is newer than our
+        // last observation of the node may then include it under an id that we have not seen yet.
+        if other.is_flush_harmless
+            && self.own.reading.sent < other.to_local_latest(used.first_announced)
+        {
+            return false;
+        }
         let gap = other.record.max_announcement_gap();
         // Ignore `list` if it came late: an older membership that includes this node is still in
         // use, and does not intersect `list`. The timestamps are compared first, because that is

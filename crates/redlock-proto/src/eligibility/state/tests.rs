@@ -426,12 +426,25 @@ fn client_assuming(new_nodes: NewNodeAssumption, nodes: usize, now: Moment) -> C
 
 /// Flushes all nodes under a running client with `dangerous_no_locks_on_new_nodes`. Calls `check`
 /// with that client and the servers after each observation, for every order of four observations.
+///
+/// The client has found the servers used or unused, and another client may see the flush first.
 fn for_each_state_after_a_flush<const N: usize>(check: impl Fn(&Client, &[Server; N])) {
-    let mut servers = std::array::from_fn(|i| Server::declared_new(i as u64 + 1));
-    let mut client = client_assuming(NewNodeAssumption::HoldNoLocks, N, at(0));
-    client.observe_all(&mut servers, at(0));
-    servers.iter_mut().for_each(Server::flush);
-    let mut states = vec![(client, servers)];
+    let mut states = Vec::new();
+    for were_unused in [false, true] {
+        let mut servers = std::array::from_fn(|i| Server::declared_new(i as u64 + 1));
+        for server in &mut servers {
+            server.storage.looks_unused = were_unused;
+        }
+        let mut client = client_assuming(NewNodeAssumption::HoldNoLocks, N, at(0));
+        client.observe_all(&mut servers, at(0));
+        for server in &mut servers {
+            server.storage.looks_unused = false;
+            server.flush();
+        }
+        states.push((client.clone(), servers.clone()));
+        client_assuming(NewNodeAssumption::HoldNoLocks, N, at(1)).observe_all(&mut servers, at(1));
+        states.push((client, servers));
+    }
     for _ in 0..4 {
         for state in std::mem::take(&mut states) {
             for node in 0..N {
@@ -445,8 +458,9 @@ fn for_each_state_after_a_flush<const N: usize>(check: impl Fn(&Client, &[Server
 }
 
 /// The bugs: a client that had seen the new id `x` of the first node announced `2 of b c x` to it,
-/// so the other nodes' new ids looked like replacements of `b` and `c`. And a node did not vote
-/// until its new id was announced.
+/// so the other nodes' new ids looked like replacements of `b` and `c`. A node did not vote
+/// until its new id was announced. And once the client had seen another client's `2 of x y z` on the
+/// first node, the other nodes' old ids looked like replacements of `y` and `z`.
 #[test]
 fn a_flush_never_costs_a_vote_if_empty_nodes_are_assumed_lock_free() {
     for_each_state_after_a_flush::<1>(|running, _| assert_eq!(running.refusal(0, at(1)), None));
