@@ -201,8 +201,10 @@ impl Snapshot {
             };
         }
         // A client that has not seen the flush recognizes it too: the record is that of a new node,
-        // but clients had used the server process before.
+        // but clients had used the server process before. A server without an identity does not
+        // show that.
         view.is_flush_harmless = self.settings.new_nodes == NewNodeAssumption::HoldNoLocks
+            && view.persistence.is_some()
             && view.record.is_declared_new
             && view.record.unused_since.is_none();
         self.views[node.0] = Some(view);

@@ -474,6 +474,23 @@ fn a_flush_never_costs_a_vote_if_empty_nodes_are_assumed_lock_free() {
     });
 }
 
+/// Such a server always looks used, so a new one would be taken for a flushed one.
+#[test]
+fn a_flush_is_never_harmless_on_a_server_without_an_identity() {
+    let settings = EligibilitySettings {
+        new_nodes: NewNodeAssumption::HoldNoLocks,
+        may_lose_writes: [NODE].into_iter().collect(),
+        ..settings(1)
+    };
+    let mut server = Server::declared_new(1);
+    server.has_identity = false;
+    let mut client = Client::new(settings, at(0));
+    client.observe_all(std::slice::from_mut(&mut server), at(0));
+    assert!(client.grant_counts(0, at(0)));
+    let mut views = client.snapshot().views().iter().flatten();
+    assert!(views.all(|view| !view.is_flush_harmless));
+}
+
 /// The records are those of a client with the setting, which declares the flushed nodes new.
 #[test]
 fn a_flush_is_never_harmless_for_a_client_without_the_assumption() {
