@@ -170,3 +170,17 @@ fn members_and_doctor_report_clients_with_other_nodes_but_not_with_a_larger_quor
         "…divided: …another client uses a different node list…",
     );
 }
+
+/// The bug: the node list from before the flush counted as that of other clients.
+#[test]
+fn a_flush_causes_no_list_conflict_if_new_nodes_hold_no_locks() {
+    let scene = Scene::new(3);
+    let run = "run --no-wait --set=dangerous_no_locks_on_new_nodes=true k -- true";
+    scene.run(run).ends(0);
+    for flushed in [&[0][..], &[1, 2], &[0, 1, 2]] {
+        for node in flushed {
+            scene.redis(*node, "FLUSHALL");
+        }
+        scene.run(run).ends(0);
+    }
+}

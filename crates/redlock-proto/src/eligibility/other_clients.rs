@@ -82,6 +82,7 @@ impl Snapshot {
                 && !used.was_left_by_client
                 && used.first_announced <= since
                 && used.is_in_use(clock, recent)
+                && !self.intersect_by_aliases(theirs, ours, view)
         });
         different.map_or(OtherClients::Same, |(theirs, _)| {
             OtherClients::Different(theirs.to_string())
@@ -104,11 +105,27 @@ impl Snapshot {
         let superset = self.excluding_superset(&self.membership, None);
         let memberships = view.record.memberships.iter();
         memberships
-            .map(|(list, used)| ListInUse {
-                keeps_ours_out: superset == Some(list),
-                ..describe_membership(list, *used, &self.membership, view)
+            .map(|(list, used)| {
+                let described = describe_membership(list, *used, &self.membership, view);
+                ListInUse {
+                    keeps_ours_out: superset == Some(list),
+                    misses_ours: described.misses_ours
+                        && !self.intersect_by_aliases(list, &self.membership, view),
+                    ..described
+                }
             })
             .collect()
+    }
+
+    /// Whether two memberships intersect once each [alias](NodeView::is_alias) in the record of
+    /// `peer` is taken for the node that it names.
+    fn intersect_by_aliases(&self, one: &Membership, other: &Membership, peer: &NodeView) -> bool {
+        let known_id = |id: &str| {
+            let mut views = self.observed_views().map(|(_, view)| view);
+            let named = views.find(|view| view.is_alias(id, peer));
+            named.map_or(id, |view| &view.record.id).to_owned()
+        };
+        one.map_ids(known_id).intersects(&other.map_ids(known_id))
     }
 
     /// Returns the quorum rules under which clients may currently hold locks. Falls back to our own

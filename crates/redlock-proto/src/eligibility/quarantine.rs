@@ -197,6 +197,15 @@ impl NodeView {
             .saturating_add(saturating_micros(self.reading.received.until(now)))
     }
 
+    /// Whether `id` is this node's id from before or after a [harmless
+    /// flush](Self::is_flush_harmless): the record of `peer` has it for the same server process.
+    /// Servers without an identity all look like one process, so they have no aliases.
+    pub(super) fn is_alias(&self, id: &str, peer: &Self) -> bool {
+        (self.is_flush_harmless || peer.is_flush_harmless)
+            && self.persistence.is_some()
+            && (peer.record.peers.get(id)).is_some_and(|met| met.version.run == self.record.run)
+    }
+
     /// Returns the reason why a membership change denies us this node's vote, if it does.
     pub(crate) fn membership_refusal(&self) -> Option<MembershipRefusal> {
         membership_refusal(&self.announced_membership, &self.record, self.reading.clock)
@@ -468,11 +477,9 @@ impl EligibilityCheck<'_> {
         {
             return false;
         }
-        // This node may have been flushed along with `other`. A membership that is newer than our
-        // last observation of the node may then include it under an id that we have not seen yet.
-        if other.is_flush_harmless
-            && self.own.reading.sent < other.to_local_latest(used.first_announced)
-        {
+        // Another client may have announced a flushed node's new id before we have seen that id.
+        let mut members = list.voter_sets().flat_map(|set| set.members.iter());
+        if members.any(|member| self.own.is_alias(member, other)) {
             return false;
         }
         let gap = other.record.max_announcement_gap();

@@ -57,6 +57,22 @@ impl Membership {
         self.voter_sets().any(|list| list.contains(id))
     }
 
+    /// Returns the membership with each id replaced by the result of `new_id`.
+    pub(crate) fn map_ids(&self, new_id: impl Fn(&str) -> String) -> Self {
+        let map_set = |set: &VoterSet| {
+            let mut members: Vec<_> = set.members.iter().map(|id| new_id(id)).collect();
+            members.sort_unstable();
+            VoterSet {
+                members: members.into(),
+                ..*set
+            }
+        };
+        Self {
+            present: map_set(&self.present),
+            next: self.next.as_ref().map(map_set),
+        }
+    }
+
     /// Whether the membership has no unseen nodes.
     pub(crate) fn is_complete(&self) -> bool {
         self.voter_sets().all(VoterSet::is_complete)

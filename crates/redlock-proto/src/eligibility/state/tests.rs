@@ -474,6 +474,53 @@ fn a_flush_never_costs_a_vote_if_empty_nodes_are_assumed_lock_free() {
     });
 }
 
+/// The bug: the flushed nodes voted under their new ids, so the list with their old ids looked like
+/// that of other clients, and `redlock run` refused to start.
+#[test]
+fn a_harmless_flush_of_any_nodes_is_not_reported_as_another_list() {
+    for flushed in 1..8 {
+        let mut servers = [1, 2, 3].map(Server::declared_new);
+        let mut running = client_assuming(NewNodeAssumption::HoldNoLocks, 3, at(0));
+        running.observe_all(&mut servers, at(0));
+        for node in (0..3).filter(|node| flushed >> node & 1 == 1) {
+            servers[node].flush();
+        }
+        // The running client has not seen the flush of the other nodes yet.
+        for _ in 0..2 {
+            let _ = running.observe(0, &mut servers[0], at(1));
+        }
+        let mut later = client_assuming(NewNodeAssumption::HoldNoLocks, 3, at(2));
+        later.observe_all(&mut servers, at(2));
+        for node in (0..3).map(NodeId) {
+            let others = later.snapshot().other_clients(node);
+            assert_eq!(others, OtherClients::Same, "{flushed:03b}");
+            let lists = later.snapshot().recorded_memberships(node);
+            assert!(lists.iter().all(|list| !list.misses_ours), "{lists:#?}");
+        }
+    }
+}
+
+/// A client with `2 of a x y` is running when `a` is flushed. Another client announces `2 of a b c`
+/// first, and may hold a lock on `b` and `c`.
+#[test]
+fn a_harmless_flush_does_not_hide_a_list_with_other_servers() {
+    let mut servers = [1, 8, 9].map(Server::declared_new);
+    for server in &mut servers {
+        server.storage.looks_unused = true;
+    }
+    let mut mistaken = client_assuming(NewNodeAssumption::HoldNoLocks, 3, at(0));
+    mistaken.observe_all(&mut servers, at(0));
+    let mut others = [1, 2, 3].map(Server::declared_new);
+    others[0].flush();
+    client_assuming(NewNodeAssumption::HoldNoLocks, 3, at(1)).observe_all(&mut others, at(1));
+    for _ in 0..2 {
+        let _ = mistaken.observe(0, &mut others[0], at(2));
+        assert!((1..3).all(|node| !mistaken.grant_counts(node, at(2))));
+    }
+    let others = mistaken.snapshot().other_clients(NODE);
+    assert!(matches!(others, OtherClients::Different(_)), "{others:?}");
+}
+
 /// Such a server always looks used, so a new one would be taken for a flushed one.
 #[test]
 fn a_flush_is_never_harmless_on_a_server_without_an_identity() {
