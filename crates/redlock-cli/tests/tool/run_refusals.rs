@@ -1,6 +1,8 @@
 //! Cases in which `redlock run` refuses to run the command: another holder, a nested run with the
 //! same lock, or a conflicting node list.
 
+use redlock_testing::Data;
+
 use crate::support::{Scene, assert_like};
 
 #[test]
@@ -183,4 +185,12 @@ fn a_flush_causes_no_list_conflict_if_new_nodes_hold_no_locks() {
         }
         scene.run(run).ends(0);
     }
+    // An empty server is in quarantine, and the lists from before the flushes still name others.
+    for _ in 0..5 {
+        scene.redis(0, "FLUSHALL");
+        scene.redis(1, "FLUSHALL");
+        scene.run(run).ends(0);
+    }
+    scene.restart(&[0], Data::Lost);
+    scene.run(run).ends(0);
 }

@@ -85,7 +85,7 @@ impl Snapshot {
                 && !self.intersect_by_aliases(theirs, ours, view)
         });
         different.map_or(OtherClients::Same, |(theirs, _)| {
-            OtherClients::Different(theirs.to_string())
+            OtherClients::Different(self.resolve_aliases(theirs, view).to_string())
         })
     }
 
@@ -117,15 +117,19 @@ impl Snapshot {
             .collect()
     }
 
-    /// Whether two memberships intersect once each [alias](NodeView::is_alias) in the record of
-    /// `peer` is taken for the node that it names.
+    /// Whether two memberships intersect once their aliases are resolved.
     fn intersect_by_aliases(&self, one: &Membership, other: &Membership, peer: &NodeView) -> bool {
-        let known_id = |id: &str| {
+        (self.resolve_aliases(one, peer)).intersects(&self.resolve_aliases(other, peer))
+    }
+
+    /// Replaces each id that the record of `peer` shows to be an [alias](NodeView::is_alias) with
+    /// the id by which we know that node.
+    fn resolve_aliases(&self, list: &Membership, peer: &NodeView) -> Membership {
+        list.map_ids(|id| {
             let mut views = self.observed_views().map(|(_, view)| view);
             let named = views.find(|view| view.is_alias(id, peer));
             named.map_or(id, |view| &view.record.id).to_owned()
-        };
-        one.map_ids(known_id).intersects(&other.map_ids(known_id))
+        })
     }
 
     /// Returns the quorum rules under which clients may currently hold locks. Falls back to our own
