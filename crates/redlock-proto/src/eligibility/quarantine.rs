@@ -380,9 +380,11 @@ impl EligibilityCheck<'_> {
         let by_us = own.replaced_at.map(|at| at + span);
         let peers = self.other_nodes().filter(|_| !own.is_flush_harmless);
         let by_others = peers.filter_map(|other| {
+            // Another client may announce a flushed node's new id before we have seen that id.
             let last = self
                 .memberships_without_node(other)
-                .map(|used| used.last_announced)
+                .filter(|(list, _)| !list.ids().any(|id| own.is_alias(id, other)))
+                .map(|(_, used)| used.last_announced)
                 .max()?;
             // Add the announcement lag, because clients keep acquiring leases for a while after
             // their last recorded announcement.
@@ -418,7 +420,7 @@ impl EligibilityCheck<'_> {
             };
             let noticed =
                 met.first_announced + saturating_micros(membership_in_use_period(self.longest));
-            self.memberships_without_node(other).any(|used| {
+            self.memberships_without_node(other).any(|(_, used)| {
                 let is_used = used.is_in_use(other.reading.clock, announcement_lag(self.longest));
                 is_used && !used.was_left_by_client && noticed < used.last_announced
             })
@@ -434,7 +436,7 @@ impl EligibilityCheck<'_> {
     }
 
     /// Looks in the record of `other` for signs that this node has replaced another server. The
-    /// sign is a membership that lacks this node. Returns the usage of each such membership.
+    /// sign is a membership that lacks this node. Returns each such membership with its usage.
     ///
     /// Example: our nodes are `d`, `b` and `c`, this node is `d`, and `other` is `b`. Depending on
     /// the memberships in the record of `b`, the result is:
@@ -453,11 +455,9 @@ impl EligibilityCheck<'_> {
     fn memberships_without_node<'b>(
         &'b self,
         other: &'b NodeView,
-    ) -> impl Iterator<Item = &'b MembershipUsage> {
+    ) -> impl Iterator<Item = (&'b Membership, &'b MembershipUsage)> {
         let lists = other.record.memberships.iter();
-        lists
-            .filter(|(list, used)| self.suggests_replacement(other, list, used))
-            .map(|(_, used)| used)
+        lists.filter(|(list, used)| self.suggests_replacement(other, list, used))
     }
 
     /// Whether the membership `list`, found in the record of `other`, suggests that this node has
@@ -475,11 +475,6 @@ impl EligibilityCheck<'_> {
             || other.announced_membership.contains(id)
                 && list.intersects(&other.announced_membership)
         {
-            return false;
-        }
-        // Another client may have announced a flushed node's new id before we have seen that id.
-        let mut members = list.voter_sets().flat_map(|set| set.members.iter());
-        if members.any(|member| self.own.is_alias(member, other)) {
             return false;
         }
         let gap = other.record.max_announcement_gap();
@@ -504,7 +499,7 @@ impl EligibilityCheck<'_> {
     /// cannot be one of ours.
     fn has_foreign_nodes(&self, membership: &Membership) -> bool {
         let known: Vec<_> = self.known.iter().flatten().collect();
-        let members = membership.voter_sets().flat_map(|list| list.members.iter());
+        let members = membership.ids();
         let strange = members.filter(|id| known.iter().all(|known| known.record.id != **id));
         strange.count() > self.known.len() - known.len()
     }

@@ -52,6 +52,11 @@ impl Membership {
         iter::once(&self.present).chain(&self.next)
     }
 
+    /// The ids in the current voter set, followed by those in the next one.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
+        self.voter_sets().flat_map(|list| list.members.iter())
+    }
+
     /// Whether the current or the next voter set contains the node with this id.
     pub fn contains(&self, id: &str) -> bool {
         self.voter_sets().any(|list| list.contains(id))

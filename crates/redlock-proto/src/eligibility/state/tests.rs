@@ -521,6 +521,24 @@ fn a_harmless_flush_does_not_hide_a_list_with_other_servers() {
     assert!(matches!(others, OtherClients::Different(_)), "{others:?}");
 }
 
+/// Another database of a used server looks like that server after a flush. But after a flush, the
+/// other clients stop announcing the old ids.
+#[test]
+fn a_list_with_other_databases_of_the_same_servers_loses_its_votes() {
+    let (mut first, mut servers) = running::<3>();
+    let mut databases = servers.clone();
+    databases[1..].iter_mut().for_each(Server::flush);
+    let mut later = client_assuming(NewNodeAssumption::HoldNoLocks, 3, at(1));
+    for second in 1..40 {
+        first.observe_all(&mut servers, at(second));
+        databases[0] = servers[0].clone();
+        later.observe_all(&mut databases, at(second));
+        servers[0] = databases[0].clone();
+    }
+    assert!((1..3).all(|node| !later.grant_counts(node, at(39))));
+    assert!((0..3).all(|node| first.grant_counts(node, at(39))));
+}
+
 /// Such a server always looks used, so a new one would be taken for a flushed one.
 #[test]
 fn a_flush_is_never_harmless_on_a_server_without_an_identity() {
