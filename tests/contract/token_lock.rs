@@ -79,10 +79,13 @@ async fn another_client_can_extend_shorten_and_release_a_lock_with_its_token() {
     contended(try_lock(&other, KEY).await);
     assert!(lock.take("step 1", LONG).await.unwrap_err().is_contended());
 
+    let asked = tokio::time::Instant::now();
     lock.extend(&taken.token, LONG * 2).await.unwrap();
-    for node in 0..3 {
-        assert!(pttl(&cluster, node, KEY) > LONG * 2, "the drift is added");
-    }
+    // `extend` returns once a quorum has replied. The bound includes half of the drift.
+    eventually(SLACK, "all nodes keep the key for the drift too", || {
+        (0..3).all(|node| pttl(&cluster, node, KEY) + asked.elapsed() > LONG * 2 + LONG / 100)
+    })
+    .await;
     lock.shorten(&taken.token, LONG / 2).await.unwrap();
     eventually(SLACK, "all nodes have heard of it", || {
         (0..3).all(|node| (LONG / 2..LONG).contains(&pttl(&cluster, node, KEY)))
