@@ -6,8 +6,8 @@ use redlock_quorum::testing::{Data, Durability, LocalCluster};
 use redlock_quorum::{ExtendError, LockError, LockState, Redlock, ReleaseError, Released};
 
 use crate::support::{
-    LONG, SLACK, all_up, builder, client, contended, eventually, give_back, key_set, no_keys,
-    node_down, plant, pttl, run, servers, try_lock,
+    LONG, NODE_TIMEOUT, SLACK, all_up, builder, client, contended, eventually, give_back, key_set,
+    no_keys, node_down, plant, pttl, run, servers, try_lock,
 };
 
 const KEY: &str = "import";
@@ -82,8 +82,9 @@ async fn another_client_can_extend_shorten_and_release_a_lock_with_its_token() {
     let asked = tokio::time::Instant::now();
     lock.extend(&taken.token, LONG * 2).await.unwrap();
     // `extend` returns once a quorum has replied. The bound includes half of the drift.
+    let bound = LONG * 2 + NODE_TIMEOUT + LONG / 100;
     eventually(SLACK, "all nodes keep the key for the drift too", || {
-        (0..3).all(|node| pttl(&cluster, node, KEY) + asked.elapsed() > LONG * 2 + LONG / 100)
+        (0..3).all(|node| pttl(&cluster, node, KEY) + asked.elapsed() > bound)
     })
     .await;
     lock.shorten(&taken.token, LONG / 2).await.unwrap();
