@@ -11,8 +11,9 @@ use crate::support::{Scene, eventually, program};
 /// Records the signals that it receives. HUP, INT, QUIT and TERM end it, unless it is deaf.
 const MEMBER: &str = r#"
 name=$1
+linger() { while [ -e linger ] && [ ! -e seen ]; do sleep 0.02; done; }
 for signal in HUP INT QUIT TERM; do
-    if [ "$2" != obedient ]; then trap '' $signal; else trap "echo $name $signal >>signals; exit 42" $signal; fi
+    if [ "$2" != obedient ]; then trap '' $signal; else trap "echo $name $signal >>signals; linger; exit 42" $signal; fi
 done
 for signal in USR1 USR2 WINCH PWR; do trap "echo $name $signal >>signals" $signal; done
 echo $$ >pid-$name.new
@@ -45,7 +46,8 @@ const AT_ONCE: usize = 8;
 type Way = [&'static str; 4];
 
 const KILL_SOON: &str = "--kill-after=300ms";
-const LOSE: &str = "redlock break --yes k";
+/// The members may be signalled at once, so they linger until the test has seen them without the lock.
+const LOSE: &str = "touch linger; redlock break --yes k";
 /// Both are stopped first, so that neither can act between the two kills. The guardian is killed first: the
 /// kernel continues a stopped process whose parent has died.
 const KILL_BOTH: &str = "kill -STOP $guardian $tool
@@ -169,6 +171,9 @@ fn take([name, manners, options, act]: Way, expected: &str) -> String {
         let is_held = is_held(&scene);
         let is_anybody_left = MEMBERS.iter().any(|name| is_running(id(&scene, name)));
         is_beside |= is_anybody_left && !is_held;
+        if is_beside {
+            scene.create("seen");
+        }
         let is_out = tool.is_over() || is_stopped(tool.id());
         is_lapsing |= is_out && self::is_held(&scene);
         is_out && !is_held && (!is_anybody_left || leaves)
