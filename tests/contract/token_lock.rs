@@ -7,7 +7,7 @@ use redlock_quorum::{ExtendError, LockError, LockState, Redlock, ReleaseError, R
 
 use crate::support::{
     LONG, NODE_TIMEOUT, SLACK, all_up, builder, client, contended, eventually, give_back, key_set,
-    no_keys, node_down, plant, pttl, run, servers, try_lock,
+    no_keys, node_down, now, plant, pttl, run, servers, try_lock,
 };
 
 const KEY: &str = "import";
@@ -79,7 +79,7 @@ async fn another_client_can_extend_shorten_and_release_a_lock_with_its_token() {
     contended(try_lock(&other, KEY).await);
     assert!(lock.take("step 1", LONG).await.unwrap_err().is_contended());
 
-    let asked = tokio::time::Instant::now();
+    let asked = now();
     lock.extend(&taken.token, LONG * 2).await.unwrap();
     // `extend` returns once a quorum has replied. The bound includes half of the drift.
     let bound = LONG * 2 + NODE_TIMEOUT + LONG / 100;
