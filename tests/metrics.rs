@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -44,8 +45,19 @@ fn series(page: &str) -> BTreeSet<String> {
         .collect()
 }
 
+/// Runs in a process of its own, because its recorder is global. It would also get what the clients
+/// of the other tests record when their runtimes end, after their local recorders are gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recorded_metrics_match_stats() {
+    const IS_CHILD: &str = "REDLOCK_TEST_GLOBAL_RECORDER";
+    if std::env::var_os(IS_CHILD).is_none() {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", "recorded_metrics_match_stats"]);
+        let output = child.env(IS_CHILD, "1").output().unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(stdout.contains("ok. 1 passed"), "{stdout}");
+        return;
+    }
     let page = PrometheusBuilder::new().install_recorder().unwrap();
     let cluster = LocalCluster::start(3).unwrap();
     let read = |series: &str| value(&page, series);
