@@ -25,6 +25,7 @@ mod fault_kind;
 mod fault_schedule;
 mod fence_gc_scenarios;
 mod fleet_scenarios;
+mod flush_scenarios;
 mod follow_up_faults;
 mod idle_scenarios;
 mod inject;
