@@ -204,3 +204,34 @@ async fn only_new_single_node_clients_are_refused_and_only_while_a_longer_list_i
     longer.shutdown().await;
     job.lock("job").await.unwrap().finish().await.unwrap();
 }
+
+/// Pins a limit in `docs/safety.md`: only the record of the common node shows the other list.
+#[tokio::test(start_paused = true)]
+async fn conflicting_lists_miss_each_other_until_both_are_recorded_on_a_wiped_common_node() {
+    let deployment = Deployment::new();
+    // Ends the quarantine of the new nodes that only the other list has.
+    deployment.run_job(&[0, 3, 4]).await;
+    sleep(MINUTE * 2).await;
+    let service = deployment
+        .connect(SERVICE, builder_with_nodes(&[0, 1, 2]))
+        .await;
+    let held = service.lock("any").await.unwrap();
+    deployment.restart_node(0, Data::Wiped);
+    let mistaken = async {
+        let other = deployment
+            .connect(OTHER, builder_with_nodes(&[0, 3, 4]))
+            .await;
+        let second = other.try_lock("any").await.unwrap();
+        second.expect("a second holder").finish().await.unwrap();
+        other
+    };
+    let cut_off = deployment.partition_temporarily(SERVICE, 0, Duration::from_secs(5));
+    let ((), other) = tokio::join!(biased; cut_off, mistaken);
+
+    // Allows for the service to reconnect, and for the other client's next observation.
+    sleep(Duration::from_secs(5)).await;
+    other.try_lock("free").await.unwrap_err();
+    sleep(MINUTE).await;
+    assert_refused(&other, &NodeFailure::NodesInDispute).await;
+    held.check().unwrap();
+}
