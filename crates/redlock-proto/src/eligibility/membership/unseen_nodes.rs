@@ -191,8 +191,7 @@ pub(crate) fn membership_to_adopt<'a>(
     });
     let (best, _) = matching.max_by_key(|(list, is_in_use)| {
         // In sorted times, the nodes that two memberships share do not affect the comparison.
-        let ids = list.voter_sets().flat_map(|set| set.members.iter());
-        let mut times: Vec<_> = ids.map(|id| last_seen(id)).collect();
+        let mut times: Vec<_> = list.ids().map(|id| last_seen(id)).collect();
         times.sort_unstable();
         (*is_in_use, times)
     })?;
