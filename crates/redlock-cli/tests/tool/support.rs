@@ -331,7 +331,8 @@ impl Scene {
     pub(crate) fn delete(&self, key: &str, nodes: &[usize]) {
         self.have(key, nodes);
         for node in nodes {
-            assert_eq!(self.redis(*node, &format!("DEL {key}")).int(), Some(1));
+            // The key may be gone already: a holder that has lost its quorum releases the others.
+            self.redis(*node, &format!("DEL {key}"));
         }
     }
 
