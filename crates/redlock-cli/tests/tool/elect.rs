@@ -69,12 +69,13 @@ fn lost_leadership_stops_the_command_and_restarts_the_campaign() {
 /// The bug: the command was started again on a host that was being stopped.
 #[test]
 fn sigterm_or_sigint_after_lost_leadership_exits_without_rerunning_the_command() {
-    let drains = "trap 'touch drains; trap \"\" TERM; sleep 1; exit' TERM
+    // The loss sends the first signal, and the command drains until the second.
+    let drains = "trap 'trap exit TERM INT; touch drains' TERM
         echo >>ran
         while :; do sleep 0.1; done";
     for signal in [Signal::TERM, Signal::INT] {
         let scene = Scene::new(3);
-        let leads = scene.script("elect --ttl=5s job", drains);
+        let leads = scene.script("elect --ttl=5s --kill-after=1m job", drains);
         scene.appears("ran");
         scene.delete("job", &[0, 1, 2]);
         scene.appears("drains");
