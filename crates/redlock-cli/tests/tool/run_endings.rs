@@ -46,6 +46,8 @@ const AT_ONCE: usize = 8;
 type Way = [&'static str; 4];
 
 const KILL_SOON: &str = "--kill-after=300ms";
+/// Deaf members cannot linger, so the test needs this time to see them without the lock.
+const KILL_LATER: &str = "--kill-after=3s";
 /// The members may be signalled at once, so they linger until the test has seen them without the lock.
 const LOSE: &str = "touch linger; redlock break --yes k";
 /// Both are stopped first, so that neither can act between the two kills. The guardian is killed first: the
@@ -74,7 +76,7 @@ const WAYS: [Way; 27] = [
     ["HUP, with `--signal-descendants`", "obedient", "--signal-descendants", "kill -HUP $tool"],
     ["USR1, with `--signal-descendants`", "obedient", "--signal-descendants", "kill -USR1 $tool"],
     ["the lock is lost", "obedient", "", LOSE],
-    ["the lock is lost, and all processes ignore TERM", "deaf", KILL_SOON, LOSE],
+    ["the lock is lost, and all processes ignore TERM", "deaf", KILL_LATER, LOSE],
     ["KILL", "obedient", "", "kill -KILL $tool"],
     ["KILL, and all processes ignore TERM", "deaf", "", "kill -KILL $tool"],
     ["KILL, to the process group of redlock", "obedient", "", "kill -KILL -$tool"],
