@@ -9,8 +9,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::support::{
-    LONG, SLACK, as_user, builder, client, contended, deadline, eventually, give_back, now, pttl,
-    run, servers, set_user,
+    LONG, SLACK, as_user, builder, client, contended, deadline, eventually, give_back, key_set,
+    now, pttl, run, servers, set_user,
 };
 use crate::topology::Topology;
 use crate::waiting::{by_notification, ends_empty};
@@ -234,6 +234,10 @@ async fn a_readers_key_is_restored_while_a_writer_waits() {
     // Longer than a pause of the machine, or the lease is lost.
     let ttl = Duration::from_secs(8);
     let reader = redlock.lock_shared("job").ttl(ttl).await.unwrap();
+    // Otherwise the writer could overtake the reader on the last node.
+    for node in 0..NODES {
+        key_set(&cluster, node, "job").await;
+    }
     let waiting = writes(&other);
     let has = |node, command: &[&str]| cluster.command(node, command).unwrap().int() == Some(1);
     eventually(SLACK, "the writer waits", || {

@@ -262,6 +262,10 @@ async fn each_database_is_a_separate_namespace() {
     let other = try_lock(&second, KEY).await.unwrap();
     give_back(one).await;
     give_back(other).await;
+    // A release returns on a quorum. This waits for all nodes, so that the restart brings no key back.
+    for redlock in [&first, &second] {
+        redlock.inspect(KEY).await.unwrap();
+    }
     // The database is selected again on each connection.
     cluster.restart(0, Data::Kept).unwrap();
     node_up(&second, 0).await;

@@ -90,7 +90,9 @@ async fn a_mutex() -> Result {
         (stats.leases_held, stats.lost.total(), stats.nodes.len()),
         (1, 1, 3)
     );
-    assert!(stats.attempts.won >= 3 && stats.nodes.remove(0).votes.granted > 0);
+    // Any one node may have replied too late for each decision.
+    let granted = stats.nodes.remove(0).votes.granted + stats.nodes[0].votes.granted;
+    assert!(stats.attempts.won >= 3 && granted > 0);
     redlock.shutdown().await;
     assert!(matches!(by_hand.lost().await, Loss::ShutDown { .. }));
     Ok(())
