@@ -106,6 +106,11 @@ pub struct History {
     /// The length of the longest retired list with a raised quorum. In a list that is not longer,
     /// a new id can cause the lockout that docs/operations.md describes.
     ambiguous_length: usize,
+    /// Whether a node has lost its data after a change.
+    has_new_ids: bool,
+    /// Whether a rollback has followed that. Reversing it with a raised quorum can cause the brief
+    /// refusal that docs/operations.md describes.
+    has_rolled_back_with_new_ids: bool,
     /// The digits from which the current operation takes its choices.
     choices: usize,
 }
@@ -126,6 +131,8 @@ impl History {
             list,
             previous: None,
             ambiguous_length: 0,
+            has_new_ids: false,
+            has_rolled_back_with_new_ids: false,
             choices: 0,
         }
     }
@@ -157,7 +164,12 @@ impl History {
                 // The worst case for safety is that the servers come back.
                 self.steps.extend(dead.into_iter().map(Step::Start));
             }
-            (Operation::RollBack, Some(previous)) => self.change_to(previous, &[]),
+            (Operation::RollBack, Some(previous))
+                if !(self.has_rolled_back_with_new_ids && self.list.has_raised_quorum()) =>
+            {
+                self.has_rolled_back_with_new_ids |= self.has_new_ids;
+                self.change_to(previous, &[]);
+            }
             (Operation::RaiseQuorum, _) if spare > 0 => {
                 let before = self.list.config();
                 self.list.quorum += 1;
@@ -170,6 +182,7 @@ impl History {
             (Operation::RestartWithoutData, _) if spare > 0 && length > self.ambiguous_length => {
                 let servers = self.choose_servers(spare);
                 self.restart(&servers, Step::StartEmpty, &self.list.config());
+                self.has_new_ids |= self.previous.is_some();
             }
             (Operation::RebootAll, _) if spare > 0 => {
                 for server in self.list.servers.clone() {
@@ -224,9 +237,8 @@ impl History {
         } else {
             self.deploy(&both, &next.config());
         }
-        let length = self.list.servers.len();
-        if self.list.quorum > length / 2 + 1 {
-            self.ambiguous_length = self.ambiguous_length.max(length);
+        if self.list.has_raised_quorum() {
+            self.ambiguous_length = self.ambiguous_length.max(self.list.servers.len());
         }
         self.previous = Some(both.nodes);
         self.list = next;
@@ -284,6 +296,10 @@ impl NodeList {
     pub fn majority(servers: Vec<usize>) -> Self {
         let quorum = servers.len() / 2 + 1;
         Self { servers, quorum }
+    }
+
+    fn has_raised_quorum(&self) -> bool {
+        self.quorum > self.servers.len() / 2 + 1
     }
 
     /// The configuration of a client that has only this list.

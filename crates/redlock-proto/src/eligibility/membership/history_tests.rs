@@ -5,8 +5,12 @@
 //! - No forgotten client has a quorum that is disjoint from a quorum of the list in use. A forgotten
 //!   client has a former list or a subset of it, with any quorum, and may be of version 0.1.5.
 //!
-//! The first check has one exception, which the histories leave out: a list with a raised quorum is
-//! retired, and a node of a list that is not longer then loses its data.
+//! The first check has two exceptions, which the histories leave out:
+//!
+//! 1. A list with a raised quorum is retired, and a node of a list that is not longer then loses its
+//!    data.
+//! 2. A change is rolled back after a node has lost its data, the quorum is raised, and the rollback
+//!    is reversed.
 //!
 //! The second check has these exceptions, in which only the rules for mistaken lists apply:
 //!
@@ -25,7 +29,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use proptest::test_runner::{RngSeed, TestCaseResult};
+use proptest::test_runner::RngSeed;
 
 use super::released_rule;
 use crate::fixtures::{Client, Server};
@@ -53,6 +57,37 @@ proptest! {
     }
 }
 
+/// Pins the second exception to the first check. The new ids hide the rollback, so the nodes keep
+/// the first change. The third change removes the rollback from the records when it is closed, and
+/// overrides the first change only when it is done.
+#[test]
+fn reversing_a_rollback_with_new_ids_and_a_raised_quorum_refuses_clients_for_one_observation() {
+    let mut history = History::new(5, Workload::OnlyJobs);
+    // These choices replace server 1 with server 5, and then empty the servers 5 and 3.
+    history.append(Operation::ReplaceLiveNodes, 5);
+    history.append(Operation::RestartWithoutData, 29);
+    history.append(Operation::RollBack, 0);
+    history.append(Operation::RaiseQuorum, 0);
+    let mut servers = check(&history).unwrap().servers;
+
+    let mut service = servers.connect(&Config {
+        nodes: NodeList {
+            servers: vec![0, 1, 2, 3, 4],
+            quorum: 4,
+        },
+        next: Some(NodeList::majority(vec![0, 2, 3, 4, 5])),
+    });
+    let mut refusals = Vec::new();
+    for _ in 0..40 {
+        servers.now = servers.now + OBSERVATION_INTERVAL;
+        service.observe(&mut servers);
+        refusals.extend(service.check_quorum(&servers).err());
+    }
+    assert_eq!(refusals.len(), 1, "{refusals:#?}");
+    assert!(refusals[0].contains("Retired"), "{refusals:#?}");
+    service.check_quorum(&servers).unwrap();
+}
+
 /// `make test` checks the same histories for every commit, and a longer search draws new ones.
 /// Each workload gets half of them.
 fn config() -> ProptestConfig {
@@ -78,7 +113,7 @@ fn histories(workload: Workload) -> impl Strategy<Value = History> {
     })
 }
 
-fn check(history: &History) -> TestCaseResult {
+fn check(history: &History) -> Result<Deployment, TestCaseError> {
     let servers = (0..history.servers).map(|id| Server::declared_new(id as u64));
     let mut deployment = Deployment {
         servers: Servers {
@@ -93,7 +128,7 @@ fn check(history: &History) -> TestCaseResult {
         let result = deployment.apply(step);
         result.map_err(|reason| TestCaseError::fail(format!("step {number}: {reason}")))?;
     }
-    Ok(())
+    Ok(deployment)
 }
 
 struct Deployment {
