@@ -1,7 +1,7 @@
 #!/bin/sh
 # The checks that take too long for each change. Runs them one after the other, continues after a failure, and ends with
-# a table: part, verdict, time. A part that passed on the same sources is not run again, so that an interrupted run can
-# be resumed. A part that takes three times as long as it should is stopped, and has failed. The exit code is 0 only if
+# a table: part, verdict, time. A part that has passed is not run again while its inputs are unchanged, so a run can be
+# resumed. A part that takes three times as long as it should is stopped, and has failed. The exit code is 0 only if
 # every part has passed, so a part that cannot run on this machine fails the run too.
 #
 #   scripts/deep.sh                      all parts
@@ -15,30 +15,30 @@ set -eu
 # pass on, does not use it.
 export MISSING=99
 
-# Fields: name, estimated minutes on two cores, command. Sorted by minutes. These checks are too long for this list:
-# `make mutants`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
+# Fields: name, estimated minutes on two cores, inputs (see `inputs`), command. Sorted by minutes. These checks are too long
+# for this list: `make mutants`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
 parts() {
     cat <<'END'
-alerts       1  sh scripts/alerts.sh
-deny         1  sh scripts/deny.sh
-stores       4  sh scripts/stores.sh
-recovery     4  make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
-features     4  make features
-counts       4  valgrind --version || exit $MISSING; make counts
-shop         5  make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
-schedules    5  make schedules
-fuzz         5  make fuzz
-platforms    5  sh scripts/platforms.sh musl
-planted      6  make planted
-simulation   6  make sim SEEDS=2000
-image        6  sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
-docker       8  make docker-test
-maintenance  10 make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
-histories    10 make histories
-newest       10 sh scripts/newest.sh --test contract --test tool
-sim-bugs     10 make sim-bugs
-released     14 make released
-model        45 make model
+alerts       1  pages sh scripts/alerts.sh
+deny         1  today sh scripts/deny.sh
+stores       4  pages sh scripts/stores.sh
+recovery     4  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+features     4  pages make features
+counts       4  code  valgrind --version || exit $MISSING; make counts
+shop         5  pages make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
+schedules    5  code  make schedules
+fuzz         5  code  make fuzz
+platforms    5  code  sh scripts/platforms.sh musl
+planted      6  code  make planted
+simulation   6  code  make sim SEEDS=2000
+image        6  pages sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
+docker       8  pages make docker-test
+maintenance  10 pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+histories    10 pages make histories
+newest       10 today sh scripts/newest.sh --test contract --test tool
+sim-bugs     10 code  make sim-bugs
+released     14 code  make released
+model        45 proto make model
 END
 }
 
@@ -60,8 +60,8 @@ main() {
 
 all() {
     for name in $(parts | awk '{ print $1 }'); do
-        if [ "$(cat "$logs/$name.passed" 2>/dev/null)" = "$(sources)" ]; then
-            row "$name" "passed before, on the same sources" 0
+        if [ "$(cat "$logs/$name.passed" 2>/dev/null)" = "$(fingerprint "$name")" ]; then
+            row "$name" "passed before, on the same inputs" 0
         else
             run_part "$name"
         fi
@@ -80,29 +80,52 @@ named() {
     end
 }
 
-# The sources as they are, committed or not.
-sources() {
+# Prints what the parts of one class depend on. The classes are coarse, because a needless run costs less than a stale verdict.
+inputs() {
+    case $1 in
+        proto) files crates/redlock-proto Cargo.toml Cargo.lock .cargo Makefile scripts/deep.sh ;;
+        code) files . ':!*.md' ;;
+        # For a part that compiles or executes pages of the manual.
+        pages) files . ':!ARCHITECTURE.md' ':!CHANGELOG.md' ':!CONTRIBUTING.md' ;;
+        # For a part that also depends on what others publish.
+        today) inputs pages && date +%F ;;
+        *) files . ;;
+    esac
+}
+
+# Prints the names and hashes of files as they are, committed or not.
+files() {
+    git ls-files --cached --others --exclude-standard -- "$@" | sort -u | while read -r file; do
+        [ ! -f "$file" ] || echo "$file"
+    done >"$logs/files"
+    git hash-object --stdin-paths <"$logs/files" | paste - "$logs/files"
+}
+
+fingerprint() {
     {
-        git rev-parse 'HEAD^{tree}'
-        git diff HEAD
-        git ls-files --others --exclude-standard | git hash-object --stdin-paths
+        rustc --version
+        inputs "$(field "$1" 3)"
     } | git hash-object --stdin
 }
 
+field() {
+    parts | grep "^$1 " | tr -s ' ' | cut -d ' ' -f "$2"
+}
+
 run_part() {
-    name=$1 log=$logs/$1.log began=$(date +%s) tested=$(sources)
+    name=$1 log=$logs/$1.log began=$(date +%s) tested=$(fingerprint "$1")
     rm -f "$logs/$name.passed"
-    command=$(parts | sed -n "s/^$name  *[0-9]*  *//p")
-    limit=$((3 * $(parts | sed -n "s/^$name  *\([0-9]*\) .*/\1/p")))
+    command=$(field "$name" 4-)
+    limit=$((3 * $(field "$name" 2)))
     echo "deep: $name: $command (output in $log)"
     perl scripts/timeout.pl "$limit" sh -c "$command" >"$log" 2>&1 </dev/null &
     pid=$!
     trap 'kill "$pid" 2>/dev/null; exit 130' INT TERM
     tick=0
     while kill -0 "$pid" 2>/dev/null; do
-        sleep 1
+        sleep 0.2
         tick=$((tick + 1))
-        [ $((tick % 60)) -ne 0 ] || echo "deep: $name: $((tick / 60)) min: $(tail -n 1 "$log" | cut -c 1-100)"
+        [ $((tick % 300)) -ne 0 ] || echo "deep: $name: $((tick / 300)) min: $(tail -n 1 "$log" | cut -c 1-100)"
     done
     status=0
     wait "$pid" || status=$?

@@ -1,29 +1,87 @@
-//! The verdicts of `scripts/deep.sh`, in a copy whose part `alerts` only exits with a given code.
+//! The verdicts of `scripts/deep.sh`, in a copy whose parts only run a script of the test.
 
 #![cfg(unix)]
+#![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use tempfile::TempDir;
+
+/// One part for each class of inputs, and named after it.
+const PARTS: [&str; 3] = ["proto", "code", "pages"];
+
+struct Checkout(TempDir);
+
+impl Checkout {
+    fn new() -> Self {
+        let checkout = Self(tempfile::tempdir().unwrap());
+        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
+        let deep = fs::read_to_string(scripts.join("deep.sh")).unwrap();
+        let (head, rest) = deep.split_once("<<'END'\n").unwrap();
+        let (_, tail) = rest.split_once("END\n").unwrap();
+        let parts = PARTS.map(|part| format!("{part} 1 {part} sh part.sh\n"));
+        let deep = format!("{head}<<'END'\n{}END\n{tail}", parts.concat());
+        checkout.write("scripts/deep.sh", &deep);
+        let timeout = fs::read_to_string(scripts.join("timeout.pl")).unwrap();
+        checkout.write("scripts/timeout.pl", &timeout);
+        checkout.write(".gitignore", "/target");
+        checkout.write("part.sh", "true");
+        checkout.run("git init");
+        checkout
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.0.path().join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    /// Returns whether the command has succeeded, and its output.
+    fn run(&self, command: &str) -> (bool, String) {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", command]).current_dir(self.0.path());
+        // Git sets the last two for its hooks.
+        for variable in ["CARGO_TARGET_DIR", "GIT_DIR", "GIT_INDEX_FILE"] {
+            shell.env_remove(variable);
+        }
+        let output = shell.output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        (output.status.success(), text)
+    }
+}
+
 /// The bug: the tool's exit code for "no quorum", 69, also meant that a part lacked a program, and
 /// such a part did not fail the run.
 #[test]
 fn the_run_succeeds_only_if_its_part_has_passed() {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
-    let copy = tempfile::tempdir().unwrap();
-    let scripts = copy.path().join("scripts");
-    fs::create_dir(&scripts).unwrap();
-    for script in ["deep.sh", "timeout.pl"] {
-        fs::copy(sources.join(script), scripts.join(script)).unwrap();
-    }
+    let checkout = Checkout::new();
     for (code, verdict) in [(0, "passed"), (69, "FAILED"), (99, "NOT RUN")] {
-        fs::write(scripts.join("alerts.sh"), format!("exit {code}")).unwrap();
-        let mut deep = Command::new("sh");
-        deep.arg(scripts.join("deep.sh")).arg("alerts");
-        let output = deep.env_remove("CARGO_TARGET_DIR").output().unwrap();
-        let table = String::from_utf8_lossy(&output.stdout);
+        checkout.write("part.sh", &format!("exit {code}"));
+        let (has_passed, table) = checkout.run("sh scripts/deep.sh code");
         assert!(table.contains(verdict), "{table}");
-        assert_eq!(output.status.success(), code == 0, "{table}");
+        assert_eq!(has_passed, code == 0, "{table}");
+    }
+}
+
+#[test]
+fn a_part_runs_again_only_after_a_change_of_its_inputs() {
+    let checkout = Checkout::new();
+    checkout.run("sh scripts/deep.sh");
+    for (changed, expected) in [
+        ("CHANGELOG.md", &PARTS[3..]),
+        ("docs/guide.md", &PARTS[2..]),
+        ("src/lib.rs", &PARTS[1..]),
+        ("crates/redlock-proto/src/lib.rs", &PARTS[..]),
+    ] {
+        checkout.write(changed, "new");
+        let (has_passed, output) = checkout.run("sh scripts/deep.sh");
+        let mut ran = PARTS.to_vec();
+        ran.retain(|part| output.contains(&format!("deep: {part}: ")));
+        assert!(has_passed, "{output}");
+        assert_eq!(ran, expected, "{changed}");
+        // Staging a file does not change it.
+        checkout.run("git add .");
     }
 }
