@@ -8,12 +8,15 @@
 #   scripts/deep.sh NAME...              these, whether they have passed or not
 #   scripts/deep.sh --list               prints the parts
 #
-# The output of each part is in target/deep/NAME.log.
+# The output of each part is in target/deep/NAME.log. Each run draws a new seed for the random searches, unless DEEP_SEED gives one.
 set -eu
 
 # Exit code of a part that needs something that this machine does not have. The tool `redlock`, whose exit codes the parts
 # pass on, does not use it.
 export MISSING=99
+
+seed=${DEEP_SEED:-$(perl -e 'print int rand 2**32')}
+export PROPTEST_RNG_SEED="$seed" REDLOCK_TEST_SEED="$seed" SIM_FROM="$seed"
 
 # Fields: name, estimated minutes on two cores, inputs (see `inputs`), command. Sorted by minutes. These checks are too long
 # for this list: `make mutants`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
@@ -35,6 +38,7 @@ image        6  pages sh scripts/image.sh redlock:local && sh scripts/image-test
 docker       8  pages make docker-test
 maintenance  10 pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 histories    10 pages make histories
+tests        10 pages make test SEARCHES=full
 newest       10 today sh scripts/newest.sh --test contract --test tool
 sim-bugs     10 code  make sim-bugs
 released     14 code  make released
@@ -136,6 +140,7 @@ run_part() {
         "$MISSING") verdict="NOT RUN: $(tail -n 1 "$log")" ;;
         *) verdict="FAILED ($status), see $log" && tail -n 15 "$log" ;;
     esac
+    case $verdict in FAILED*) verdict="$verdict; to repeat: make deep PARTS=$name DEEP_SEED=$seed" ;; esac
     row "$name" "$verdict" $(($(date +%s) - began))
 }
 

@@ -85,3 +85,16 @@ fn a_part_runs_again_only_after_a_change_of_its_inputs() {
         checkout.run("git add .");
     }
 }
+
+#[test]
+fn a_failure_names_the_seed_that_repeats_it() {
+    let checkout = Checkout::new();
+    checkout.write("part.sh", "echo seeds $PROPTEST_RNG_SEED $SIM_FROM; false");
+    let (_, first) = checkout.run("sh scripts/deep.sh code");
+    let (_, rest) = first.split_once("PARTS=code DEEP_SEED=").unwrap();
+    let seed = rest.lines().next().unwrap();
+    let (_, second) = checkout.run(&format!("DEEP_SEED={seed} sh scripts/deep.sh code"));
+    for output in [&first, &second] {
+        assert!(output.contains(&format!("seeds {seed} {seed}")), "{output}");
+    }
+}
