@@ -1,0 +1,20 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      # A newer clippy has new lints, which must not fail an unrelated change.
+      - run: rustup toolchain install 1.95.0 --component clippy,rustfmt && rustup default 1.95.0
+      # `make current-server` installs its Redis with micromamba.
+      - uses: mamba-org/setup-micromamba@v2
+      - run: bash .ci/run
