@@ -24,7 +24,7 @@ export RUST_TEST_THREADS ?= 10
 MAX_CRATES := 60
 
 .PHONY: help setup tool demo quick test current-server peers check deep fmt clippy features doc crates patch locks pasted api package released foreign chaos planted servers matrix model mutants \
-	schedules sim histories sim-bugs fuzz bench compare counts docker-image docker-up docker-down docker-test shop shop-mistakes platforms image image-test
+	schedules sim ordinary-days histories sim-bugs fuzz bench compare counts docker-image docker-up docker-down docker-test shop shop-mistakes platforms image image-test
 .DEFAULT_GOAL := help
 
 help: ## list these targets
@@ -156,6 +156,10 @@ SIM := $(if $(BUG),SIM_BUG=$(BUG)) $(if $(FAULTS),SIM_FAULTS=$(FAULTS)) $(if $(W
 sim: ## simulate SEEDS (1000) runs of clients, nodes and faults; SEED=7 prints the trace of one run
 	$(SIM) $(if $(SEED),SIM_SEED=$(SEED),SIM_SEEDS=$(SEEDS)) $(if $(BUG),sh scripts/planted.sh) $(CARGO) test --profile sim --locked -p redlock-quorum --lib \
 		simulation::tests::oracles_hold -- --nocapture | $(SOME_PASSED)
+
+ordinary-days: ## record the simulation's table of failed calls and latencies under common faults again, and show what has changed
+	SIM_RECORD=1 $(CARGO) test --quiet $(TESTED) --lib ordinary_days -- --nocapture
+	@git --no-pager diff --unified=0 src/verification/simulation/ordinary_days/recorded.txt
 
 histories: ## check histories of documented maintenance: 10,000 on the state machine, and SEEDS (1000) in the simulation
 	HISTORIES=10000 $(CARGO) test --release --locked -p redlock-proto --lib history_tests | $(SOME_PASSED)

@@ -23,15 +23,21 @@ const COMMAND_COST: Duration = Duration::from_millis(1);
 const RIVAL_EVERY: usize = 10;
 const TTL: Duration = Duration::from_secs(10);
 
-/// A test fixture: three nodes without persistence, and a network for up to [`CLIENTS`] clients.
+/// A test fixture: nodes without persistence, and a network for up to [`CLIENTS`] clients.
 pub(super) struct Fleet {
     pub(super) time: TrueTime,
     pub(super) network: Arc<SimulatedNetwork>,
     rate_oracle: Arc<RateOracle>,
+    seed: u64,
 }
 
 impl Fleet {
     pub(super) fn new() -> Self {
+        Self::with_nodes(NODES, 0)
+    }
+
+    /// `seed` determines the delays of the network, and the random numbers of the clients.
+    pub(super) fn with_nodes(nodes: usize, seed: u64) -> Self {
         let time = TrueTime::start();
         let server = |_| {
             let settings = Settings {
@@ -40,21 +46,27 @@ impl Fleet {
             };
             (settings, exact_clock())
         };
-        let servers = (0..NODES).map(server).collect();
-        let routes = vec![vec![HEALTHY_ROUTE; NODES]; CLIENTS];
+        let servers = (0..nodes).map(server).collect();
+        let routes = vec![vec![HEALTHY_ROUTE; nodes]; CLIENTS];
         Self {
             time,
-            network: SimulatedNetwork::new(time, servers, NODES, routes, 1),
+            network: SimulatedNetwork::new(time, servers, nodes, routes, seed + 1),
             rate_oracle: Arc::default(),
+            seed,
         }
     }
 
     pub(super) fn builder() -> RedlockBuilder {
-        Redlock::builder().nodes((0..NODES).map(|node| format!("redis://n{node}")))
+        Self::builder_for(NODES)
+    }
+
+    pub(super) fn builder_for(nodes: usize) -> RedlockBuilder {
+        Redlock::builder().nodes((0..nodes).map(|node| format!("redis://n{node}")))
     }
 
     pub(super) async fn connect(&self, client: usize) -> Redlock {
-        self.connect_with(client, Self::builder()).await
+        let builder = Self::builder_for(self.network.address_count());
+        self.connect_with(client, builder).await
     }
 
     pub(super) async fn connect_with(&self, client: usize, builder: RedlockBuilder) -> Redlock {
@@ -69,7 +81,8 @@ impl Fleet {
     }
 
     pub(super) fn new_env(&self, client: usize) -> Arc<ClientEnv> {
-        ClientEnv::new(self.time, exact_clock(), client as u64)
+        let seed = self.seed * CLIENTS as u64 + client as u64;
+        ClientEnv::new(self.time, exact_clock(), seed)
     }
 
     fn restart_node(&self, node: usize) {

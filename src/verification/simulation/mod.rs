@@ -40,6 +40,7 @@ mod mistaken_lists;
 mod network;
 mod node_list_scenarios;
 mod open_load;
+mod ordinary_days;
 mod outcome;
 mod overload_scenarios;
 mod quarantine_oracle;

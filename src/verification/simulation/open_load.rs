@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, sleep_until};
 
-use super::fleet_scenarios::{Fleet, NODES};
+use super::fleet_scenarios::Fleet;
 use super::locks::{self, AcquireOptions, LockKind};
 use super::safety_oracle::{Exclusion, Oracle, Process, TrackedLock};
 use super::sockets::Sockets;
@@ -84,7 +84,15 @@ impl Service {
     }
 
     pub(super) async fn start_with(clients: usize, builder: RedlockBuilder) -> Arc<Self> {
-        let fleet = Fleet::new();
+        Self::start_on(Fleet::new(), clients, builder).await
+    }
+
+    pub(super) async fn start_on(
+        fleet: Fleet,
+        clients: usize,
+        builder: RedlockBuilder,
+    ) -> Arc<Self> {
+        let minority = fleet.network.address_count() / 2;
         let operator = fleet.connect(clients).await;
         operator.dangerous_declare_new().await;
         operator.shutdown().await;
@@ -108,7 +116,7 @@ impl Service {
         .await;
         sleep(SECOND).await;
         Arc::new(Self {
-            oracle: Oracle::new(Arc::clone(&fleet.network), Exclusion::Promised, NODES / 2),
+            oracle: Oracle::new(Arc::clone(&fleet.network), Exclusion::Promised, minority),
             fleet,
             clients,
             calls: AtomicUsize::new(0),
@@ -133,7 +141,7 @@ impl Service {
     /// Adds `round_trip` to the routes of all clients.
     pub(super) fn add_distance(&self, round_trip: Duration) {
         for client in 0..self.clients.len() {
-            for node in 0..NODES {
+            for node in 0..self.fleet.network.address_count() {
                 let route = self.fleet.network.route((client, node));
                 route.modify(|route| route.extra_reply_delay += round_trip);
             }
@@ -202,12 +210,24 @@ impl Service {
         rate: f64,
         lasts: Duration,
     ) -> Vec<CallResult> {
-        let began = self.now();
         let arrivals = (0_u32..).map(|number| SECOND.div_f64(rate) * number);
+        let arrivals = arrivals.take_while(|arrival| *arrival < lasts);
+        self.offer_at(arrivals, |_| Arc::clone(self).call(call))
+            .await
+    }
+
+    /// Starts a call at each of the ascending times from now, and waits for all of them. `start`
+    /// gets the number of the call.
+    pub(super) async fn offer_at<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        arrivals: impl IntoIterator<Item = Duration>,
+        start: impl Fn(usize) -> F,
+    ) -> Vec<F::Output> {
+        let began = self.now();
         let mut calls = Vec::new();
-        for arrival in arrivals.take_while(|arrival| *arrival < lasts) {
+        for arrival in arrivals {
             sleep_until(self.fleet.time.to_instant(began + arrival)).await;
-            calls.push(tokio::spawn(Arc::clone(self).call(call)));
+            calls.push(tokio::spawn(start(calls.len())));
         }
         let results = join_all(calls).await;
         results.into_iter().map(Result::unwrap).collect()
