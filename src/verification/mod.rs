@@ -9,3 +9,14 @@ mod simulation;
 #[cfg(test)]
 #[cfg(unix)]
 pub(crate) mod support;
+
+/// Returns the size of a search: `small`, or `full` with `make test SEARCHES=full`, as in CI. The
+/// small search must still find the bug that the test guards against.
+#[cfg(test)]
+pub(crate) fn search_size<T>(small: T, full: T) -> T {
+    match std::env::var("SEARCHES").as_deref() {
+        Ok("full") => full,
+        Ok("small") | Err(_) => small,
+        Ok(other) => panic!("SEARCHES is `{other}`, but must be `small` or `full`"),
+    }
+}

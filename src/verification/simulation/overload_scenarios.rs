@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::locks::LockKind;
 use super::open_load::{Call, CallResult, SECOND, Service, count_lost, grants_per_second};
 use crate::LockError;
+use crate::verification::search_size;
 
 /// The share of the best rate that must still be granted under overload.
 const GOODPUT_MIN: f64 = 0.7;
@@ -25,6 +26,11 @@ const TIMER_SLACK: Duration = Duration::from_millis(3);
 /// How many releases a client may owe a node under overload. It is less than a second's work for
 /// the node, and so does not depend on the duration of the overload.
 const PENDING_RELEASES_MAX: u64 = 200;
+
+/// Returns the cases of a full search, or else only the first.
+fn searched<T>(cases: &[T]) -> &[T] {
+    search_size(&cases[..1], cases)
+}
 
 /// Offers `load` times the best rate, and measures the goodput once `settling` has passed. Returns
 /// the errors, and what went wrong.
@@ -78,7 +84,7 @@ async fn overload(
 /// Overloads the nodes with calls for different locks. No lock is held, so no error may say so.
 async fn overload_nodes(call: Call, overloads: &[(usize, f64)]) {
     let mut wrong = Vec::new();
-    for (clients, load) in overloads {
+    for (clients, load) in searched(overloads) {
         let service = Service::start_on_slow_nodes(*clients).await;
         // No attempt is limited until the first has timed out. The nodes must first work off these
         // attempts and their rollbacks, which takes longer the higher the load is.
@@ -133,7 +139,7 @@ async fn an_overloaded_lock_stays_in_use_and_the_surplus_reports_contention() {
         } else {
             &[(1, 10.0), (5, 2.0)]
         };
-        for &(clients, load) in overloads {
+        for &(clients, load) in searched(overloads) {
             let service = Service::start(clients).await;
             service.add_distance(Duration::from_millis(40));
             let (errors, failed) = overload(&service, call, load, SECOND * 2).await;
@@ -159,7 +165,7 @@ fn end_of_backlog(results: &[CallResult]) -> Duration {
 async fn the_backlog_of_a_pause_is_gone_within_ten_seconds() {
     let call = Call::new(LockKind::Mutex);
     let mut wrong = Vec::new();
-    for clients in [1, 20] {
+    for &clients in searched(&[1, 20]) {
         let service = Service::start_on_slow_nodes(clients).await;
         let holders = service.start_holders(call).await;
         let rate = service.best_rate(call).await / 3.0;
@@ -187,7 +193,7 @@ async fn the_backlog_of_a_pause_is_gone_within_ten_seconds() {
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_several_seconds_of_work_is_served_completely() {
     let call = Call::new(LockKind::Mutex);
-    for clients in [1, 20] {
+    for &clients in searched(&[1, 20]) {
         let service = Service::start_on_slow_nodes(clients).await;
         let holders = service.start_holders(call).await;
         let began = service.now();

@@ -6,14 +6,11 @@ use super::shrink::{ShrunkFailure, shrink};
 use super::summary::run_seeds_until_failure;
 use super::{FaultSelection, RunConfig, membership_rng, run_seed};
 use crate::verification::planted::Fault;
+use crate::verification::search_size;
 
 /// With the system allocator, a simulation spends a third of its time on allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// How many seeds `make test` runs. Each takes a third of a second of CPU time in an unoptimized
-/// build.
-const SEEDS: u64 = 100;
 
 #[test]
 fn oracles_hold_under_random_faults() {
@@ -29,7 +26,7 @@ fn oracles_hold_under_random_faults() {
     }
     let (from, seeds) = (
         number_from_env("SIM_FROM").unwrap_or(0),
-        number_from_env("SIM_SEEDS").unwrap_or(SEEDS),
+        number_from_env("SIM_SEEDS").unwrap_or(search_size(20, 100)),
     );
     let mut sum = run_seeds_until_failure(from..from + seeds, bug);
     println!("{sum}");
