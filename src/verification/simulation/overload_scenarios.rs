@@ -205,3 +205,18 @@ async fn a_burst_of_several_seconds_of_work_is_served_completely() {
         assert_eq!(count_lost(&holders), 0, "{clients} clients");
     }
 }
+
+/// Callers that cannot all get a permit must not all ask the nodes for one.
+#[tokio::test(start_paused = true)]
+async fn a_burst_for_a_small_semaphore_makes_about_one_attempt_per_caller() {
+    let service = Service::start(1).await;
+    let call = Call {
+        name: Some("pool"),
+        hold: Duration::from_millis(20),
+        ..Call::new(LockKind::Permit)
+    };
+    let results = service.burst(call, 100).await;
+    assert_eq!(results.into_iter().find_map(|result| result.error), None);
+    let attempts = service.clients[0].redlock.stats().attempts;
+    assert!(attempts.contended < 10, "{attempts:?}");
+}

@@ -274,6 +274,22 @@ impl<W: Clone, E> WaitQueue<W, E> {
         woken.collect()
     }
 
+    /// Lets the newest caller of a semaphore attempt at once, if the caller ahead of it is
+    /// attempting too, and there are `permits` for all callers. Otherwise callers that merely
+    /// overlap would wait for each other's round trips.
+    pub(super) fn admit_newest(&mut self, permits: usize) {
+        let callers = self.waiters.len();
+        let is_behind_attempting_head = callers == 2 && self.head_state.is_attempting();
+        let mut from_newest = self.waiters.values_mut().rev();
+        if callers <= permits
+            && let Some(newest) = from_newest.next()
+            && let Some(ahead) = from_newest.next()
+            && (is_behind_attempting_head || ahead.follower_state != FollowerState::Waiting)
+        {
+            newest.follower_state = FollowerState::MayAttempt(None);
+        }
+    }
+
     /// Returns the waiters whose turn it is and that are not attempting yet.
     fn ready_waiters(&self) -> impl Iterator<Item = u64> {
         let head = self.ready_head();

@@ -15,7 +15,7 @@
 //! | uses no queue, or is a reader or a single attempt with no known waiter ahead | attempts | `backoff.rs` |
 //! | is a follower | sleeps | `queue.rs` |
 //! | ... and the head was woken, but its future was not polled within a node timeout | removes the head, which rejoins at the end when it is polled | |
-//! | ... and it is its turn for a read lock or a semaphore | attempts once, concurrently with the head | |
+//! | ... and it is its turn for a read lock or a semaphore, or no caller waits for that semaphore | attempts once, concurrently with the head | |
 //! | is the head, and other clients want the lock or an attempt was denied | registers on the queue node | |
 //! | is the head, and the queue node reports other clients ahead | sleeps, then polls | `polling.rs`, `head.rs` |
 //! | is the head, and is notified, gets a hand-over, or knows of no other client | attempts | |
@@ -473,6 +473,12 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
             }
         };
         self.move_to_queue(queues, self.resource_index, is_once);
+        if let Some(slot) = self.claim.as_slot()
+            && !queues.wanted.contains(&slot.semaphore)
+            && let Some(queue) = queues.queue_mut(&slot.semaphore)
+        {
+            queue.admit_newest(slot.semaphore.slot_keys().len());
+        }
         self.number
     }
 
