@@ -1,16 +1,16 @@
 //! Scenarios for what the attempt limiter must not do: limit a healthy client, outlast an overload,
-//! depend on a future that is not polled, or report a free lock as held.
+//! starve a kind of caller, depend on a future that is not polled, or report a free lock as held.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, join3};
 use futures::poll;
 use tokio::time::sleep;
 
 use super::locks::LockKind;
-use super::open_load::{Call, SECOND, Service};
+use super::open_load::{Call, CallResult, SECOND, Service};
 use crate::{LockError, NodeFailure, Redlock};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -183,6 +183,49 @@ async fn waiters_keep_their_order_while_the_first_is_held_back() {
         results.is_sorted_by_key(|result| result.returned),
         "{results:?}"
     );
+}
+
+fn count_failed(results: &[CallResult]) -> usize {
+    results.iter().filter(|call| call.error.is_some()).count()
+}
+
+/// The bug: the oldest caller always went first, so a call that could not outwait the backlog was
+/// never sent. The claims of periodic jobs are such calls.
+#[tokio::test(start_paused = true)]
+async fn a_lasting_backlog_of_patient_calls_does_not_starve_short_calls() {
+    let service = Service::start_on_slow_nodes(1).await;
+    start_limit(&service).await;
+    let patient = Call::new(LockKind::Mutex);
+    let lasts = SECOND * 5;
+    let end = service.now() + lasts;
+    let batch = service.offer_at([Duration::ZERO; 400], |_| {
+        let service = Arc::clone(&service);
+        async move {
+            while service.now() < end {
+                assert_eq!(Arc::clone(&service).call(patient).await.error, None);
+            }
+        }
+    });
+    let tries = service.offer(patient.with_max_wait(Duration::ZERO), 4.0, lasts);
+    let waits = service.offer(patient.with_max_wait(SECOND / 2), 4.0, lasts);
+    let (_, tries, waits) = join3(batch, tries, waits).await;
+    assert_eq!(count_failed(&waits), 0);
+    // A try has one node timeout for its permit and its round together.
+    assert!(count_failed(&tries) * 2 < tries.len(), "{tries:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_flood_of_tries_does_not_starve_patient_calls() {
+    let service = Service::start_on_slow_nodes(1).await;
+    start_limit(&service).await;
+    let patient = Call::new(LockKind::Mutex);
+    let flood = service.offer(patient.with_max_wait(Duration::ZERO), 1000.0, SECOND * 5);
+    let (tries, waits) = join(flood, service.offer(patient, 20.0, SECOND * 2)).await;
+    assert!(count_failed(&tries) * 2 > tries.len());
+    assert_eq!(count_failed(&waits), 0);
+    let waited = waits.iter().map(|call| call.returned - call.began);
+    let longest = waited.max().unwrap();
+    assert!(longest < SECOND * 2, "{longest:?}");
 }
 
 /// The client's last round was slow, so it expects that an attempt takes longer than this wait.

@@ -54,13 +54,19 @@ pub(super) struct AttemptLimiter<W> {
     limit: Option<Limit>,
     /// The permits in use, by their expiry and their caller's number.
     permits: BTreeSet<(Moment, u64)>,
-    /// The callers that are held back, by the start of their call and their number, each with its
-    /// deadline.
-    held_back: BTreeMap<(Moment, u64), (W, Moment)>,
+    /// The callers that are held back, each with its deadline.
+    held_back: BTreeMap<CallerKey, (W, Moment)>,
+    /// The same callers, by their deadline.
+    deadlines: BTreeSet<(Moment, CallerKey)>,
+    /// Whether the last caller that was woken has overtaken the oldest.
+    was_oldest_overtaken: bool,
     last_number: u64,
     /// The time of the latest input.
     now: Moment,
 }
+
+/// The start of a call, and its number.
+type CallerKey = (Moment, u64);
 
 #[derive(Debug)]
 struct Limit {
@@ -130,6 +136,8 @@ impl<W> AttemptLimiter<W> {
             limit: None,
             permits: BTreeSet::new(),
             held_back: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            was_oldest_overtaken: false,
             last_number: 0,
             now: Moment::default(),
         }
@@ -164,6 +172,7 @@ impl<W> AttemptLimiter<W> {
         self.remove(caller);
         let key = (caller.began, self.number_of(caller));
         self.held_back.insert(key, (waker, deadline));
+        self.deadlines.insert((deadline, key));
         caller.status = Status::HeldBack;
         let is_next = self.next_caller() == Some(key);
         let Some(limit) = &mut self.limit else {
@@ -260,13 +269,23 @@ impl<W> AttemptLimiter<W> {
     /// Returns the caller that gets the next permit: the oldest if it has time for a whole attempt,
     /// and otherwise the newest if it has time for a round like the last answered one. Under lasting
     /// overload the oldest caller is always about to time out, and would waste the permit.
-    fn next_caller(&self) -> Option<(Moment, u64)> {
+    ///
+    /// Callers with an earlier deadline than the oldest cannot outwait a backlog, so the one with
+    /// the most time left overtakes it. They take turns with the oldest, or a flood of them would
+    /// starve it.
+    fn next_caller(&self) -> Option<CallerKey> {
+        let round_ends = self.now + self.answered_round;
         let (oldest, (_, deadline)) = self.held_back.first_key_value()?;
         if self.now + self.node_timeout * ROUNDS_PER_ATTEMPT <= *deadline {
-            return Some(*oldest);
+            return match self.deadlines.range(..(*deadline, *oldest)).next_back() {
+                Some((earlier, caller)) if round_ends <= *earlier && !self.was_oldest_overtaken => {
+                    Some(*caller)
+                }
+                Some(_) | None => Some(*oldest),
+            };
         }
         let (newest, (_, deadline)) = self.held_back.last_key_value()?;
-        (self.now + self.answered_round <= *deadline).then_some(*newest)
+        (round_ends <= *deadline).then_some(*newest)
     }
 
     /// Takes the next caller if a permit is free. Each caller that takes or returns a permit wakes
@@ -275,7 +294,14 @@ impl<W> AttemptLimiter<W> {
         if self.held_back.is_empty() || !self.has_free_permit() {
             return None;
         }
-        let (waker, _) = self.held_back.remove(&self.next_caller()?)?;
+        let next = self.next_caller()?;
+        self.was_oldest_overtaken = self.held_back.keys().next() != Some(&next);
+        self.take_held_back(next)
+    }
+
+    fn take_held_back(&mut self, caller: CallerKey) -> Option<W> {
+        let (waker, deadline) = self.held_back.remove(&caller)?;
+        self.deadlines.remove(&(deadline, caller));
         Some(waker)
     }
 
@@ -298,7 +324,7 @@ impl<W> AttemptLimiter<W> {
     fn remove(&mut self, caller: &mut Admission) {
         match std::mem::replace(&mut caller.status, Status::Idle) {
             Status::Idle => {}
-            Status::HeldBack => drop(self.held_back.remove(&(caller.began, caller.number))),
+            Status::HeldBack => drop(self.take_held_back((caller.began, caller.number))),
             Status::Permitted(expiry) => drop(self.permits.remove(&(expiry, caller.number))),
         }
     }
