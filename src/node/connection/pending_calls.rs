@@ -84,6 +84,10 @@ impl<T> PendingCalls<T> {
 
     // For the driver
 
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
     pub(crate) fn is_any_queued(&self) -> bool {
         !self.queue.is_empty()
     }

@@ -18,6 +18,10 @@ use crate::types::SilenceTimeouts;
 /// peer that keeps sending would starve other tasks.
 const TURNS_MAX: usize = 16;
 
+/// More pending calls than this indicate concurrent callers. A single caller can have a few,
+/// because it does not wait for the nodes outside its quorum.
+const ONE_CALLER_CALLS_MAX: usize = 4;
+
 /// The size in bytes at which a write stops taking further commands. The rest stay queued, where
 /// their callers can still withdraw them. Without the limit, a node that hangs for a while would
 /// afterwards receive a burst of commands that their callers have cancelled.
@@ -212,7 +216,7 @@ impl<B: Batching> Driver<B> {
             state.driver = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        state.waits_for_more = self.calls.len() > 1;
+        state.waits_for_more = self.calls.len() > 1 || state.calls.len() > ONE_CALLER_CALLS_MAX;
         self.timeouts = state.timeouts;
         let allowed = std::mem::replace(&mut state.stall_timeout_max, Duration::MAX);
         self.stall_timeout_max = self.stall_timeout_max.min(allowed);

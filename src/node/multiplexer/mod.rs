@@ -60,9 +60,9 @@ struct State<B: Batching> {
     /// The longest stall timeout that the queued calls allow.
     stall_timeout_max: Duration,
     /// Whether the driver yields before its next write, so that runnable tasks can queue their
-    /// commands first. Set after a write of several calls. Without yielding, a runtime with two
-    /// threads hardly batches, because an idle thread runs the driver at once: with 64 tasks, a
-    /// write carried only 5 commands.
+    /// commands first. Set after a write of several calls, or with many calls pending. Without
+    /// yielding, a runtime with two threads hardly batches, because an idle thread runs the driver
+    /// at once: with 64 tasks, a write carried only 5 commands.
     waits_for_more: bool,
     /// Why the connection has closed; `None` while it is open.
     ended: Option<RedisError>,
