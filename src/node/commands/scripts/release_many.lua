@@ -10,22 +10,27 @@
 -- Returns     1 if all locks were deleted and no client was notified. Otherwise a string with one
 --             digit for each lock: 1 if deleted, 0 if not the caller's. 2 is added if a client was
 --             notified.
+local KEYS, ARGV = KEYS, ARGV
 local count = (#ARGV - 1) / 2
-local values, ours, queues, answers = redis.call('MGET', unpack(KEYS, 1, count)), {}, {}, {}
+-- Growing a table is slow, so `answers` reuses the table of the values, and `ours` starts full.
+local answers, ours, queues, removed = redis.call('MGET', unpack(KEYS, 1, count)), {unpack(KEYS, 1, count)}, {}, 0
 for i = 1, count do
-  local is_ours = values[i] == ARGV[2 * i]
-  answers[i] = is_ours and 1 or 0
-  ours[#ours + 1] = is_ours and KEYS[i] or nil
+  if answers[i] == ARGV[2 * i] then
+    removed = removed + 1
+    answers[i], ours[removed] = 1, KEYS[i]
+  else
+    answers[i] = 0
+  end
   if ARGV[2 * i + 1] ~= '' then
     queues[#queues + 1] = ARGV[2 * i + 1]
   end
 end
-if ours[1] then
-  redis.call('DEL', unpack(ours))
+if removed > 0 then
+  redis.call('DEL', unpack(ours, 1, removed))
 end
 -- Usually there are no waiters, and the script ends here.
 local waited_for = queues[1] and redis.pcall('EXISTS', unpack(queues))
 if type(waited_for) ~= 'number' or waited_for == 0 then
-  return #ours == count and 1 or table.concat(answers)
+  return removed == count and 1 or table.concat(answers)
 end
 
