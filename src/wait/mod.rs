@@ -12,8 +12,8 @@ use crate::error::LockError;
 use crate::group::NodeGroup;
 use crate::node::{Link, Listener, leave_queue, notify_behind, notify_next, set_intent};
 use crate::protocol::{
-    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, RoundReport, Snapshot, WaitQueues,
-    nodes_to_notify, rendezvous_hash,
+    NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, RoundReport, WaitQueues, nodes_to_notify,
+    rendezvous_hash,
 };
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
@@ -123,35 +123,34 @@ impl Queues {
     }
 
     fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
-        // Other clients avoid slow nodes when they choose where to wait. If every round trip is
-        // well below `LATE_MARGIN`, assume that they avoid none, so that fewer nodes need to send a
-        // notification.
-        let are_near = self
-            .nodes
-            .node_ids()
-            .all(|node| self.nodes.node(node).mean_round_trip() <= LATE_MARGIN / 2);
-        let health = if are_near && self.can_all_nodes_notify() {
-            QueueNodeHealth::All
-        } else {
-            QueueNodeHealth::Partial
-        };
+        let mut live = NodeSet::EMPTY;
+        let mut health = QueueNodeHealth::All;
+        for id in self.nodes.node_ids() {
+            let node = self.nodes.node(id);
+            let subscription = node.with_link(Link::subscription);
+            if subscription.is_some() {
+                live.insert(id);
+            }
+            // Other clients avoid slow nodes when they choose where to wait. If every round trip is
+            // well below `LATE_MARGIN`, assume that they avoid none, so that fewer nodes need to
+            // send a notification.
+            let is_near = node.mean_round_trip() <= LATE_MARGIN / 2;
+            if !(is_near && subscription == Some(Subscription::Active) && self.is_responsive(id)) {
+                health = QueueNodeHealth::Partial;
+            }
+        }
+        let hash = rendezvous_hash(resource.key());
         // While the node list is being changed, clients may be waiting on nodes of the old or the
         // new list, so notify on both.
         let mut nodes = NodeSet::EMPTY;
-        for list in self.nodes.settings.quorum.lists() {
-            let listed = list.nodes().iter();
-            let live = listed.filter(|node| self.nodes.node(*node).with_link(|_| ()).is_some());
-            let ranked = live.map(|node| (self.rendezvous_hash(resource, node), node));
-            nodes = nodes.union(nodes_to_notify(list, health, ranked));
-        }
+        self.nodes.tracker.read(|snapshot| {
+            for list in self.nodes.settings.quorum.lists() {
+                let live = list.nodes().intersection(live).iter();
+                let ranked = live.map(|node| (hash(snapshot.record_id(node)), node));
+                nodes = nodes.union(nodes_to_notify(list, health, ranked));
+            }
+        });
         nodes
-    }
-
-    fn rendezvous_hash(&self, resource: &Resource, node: NodeId) -> u64 {
-        let key = resource.key();
-        self.nodes
-            .tracker
-            .read(|snapshot| rendezvous_hash(key, snapshot.record_id(node)))
     }
 
     /// Wakes the next waiters once a lock's release commands have been queued. For the keys in
@@ -182,7 +181,9 @@ impl Queues {
     /// Returns the current queue node for `resource`, preferring nodes that can notify us. `None`
     /// if no node is usable.
     fn queue_node(&self, resource: &Resource) -> Option<(NodeId, Arc<Link>)> {
-        let nodes = self.nodes.tracker.read(Snapshot::queue_node_candidates);
+        let snapshot = self.nodes.tracker.snapshot();
+        let hash = rendezvous_hash(resource.key());
+        let nodes = snapshot.queue_node_candidates();
         let reason = nodes.iter().filter(|id| self.is_responsive(*id));
         let links = reason.filter_map(|id| Some((id, self.nodes.node(id).link().ok()?)));
         // Skip links that cannot subscribe. A release on such a node would find no subscriber, and
@@ -190,11 +191,12 @@ impl Queues {
         let links = links.filter(|(_, link)| link.can_subscribe);
         links.max_by_key(|(node, link)| {
             let can_notify = link.subscription() == Subscription::Active;
-            (can_notify, self.rendezvous_hash(resource, *node))
+            (can_notify, hash(snapshot.record_id(*node)))
         })
     }
 
     /// Whether every node is connected, responsive and able to notify us, as far as we know.
+    #[cfg(test)]
     pub(crate) fn can_all_nodes_notify(&self) -> bool {
         self.nodes.node_ids().all(|node| {
             let subscription = self.nodes.node(node).with_link(Link::subscription);

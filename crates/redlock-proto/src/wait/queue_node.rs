@@ -7,7 +7,7 @@
 use crate::types::NodeId;
 use crate::{ListQuorum, NodeSet};
 
-/// Returns a node's rendezvous hash for one lock, computed from the lock's key and the node's id.
+/// Returns the function from a node's id to its rendezvous hash for the lock with this key.
 /// The queue is on the usable node with the highest value.
 ///
 /// All clients compute the same values, whatever addresses they use for the nodes. When a node
@@ -15,19 +15,18 @@ use crate::{ListQuorum, NodeSet};
 ///
 /// The hash is FNV-1a over both strings with a SplitMix64 finalizer, because FNV alone mixes the
 /// last bytes poorly.
-pub fn rendezvous_hash(key: &str, node_id: &str) -> u64 {
+pub fn rendezvous_hash(key: &str) -> impl Fn(&str) -> u64 + use<> {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;
-    let mut hash = OFFSET;
-    for text in [key, node_id] {
-        // The byte 0xff never occurs in UTF-8, so it can terminate each string.
-        for byte in text.bytes().chain([0xff]) {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(PRIME);
-        }
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(PRIME);
+    // The byte 0xff never occurs in UTF-8, so it can terminate each string.
+    let of_key = step(key.bytes().fold(OFFSET, step), 0xff);
+    move |node_id| {
+        let mut hash = step(node_id.bytes().fold(of_key, step), 0xff);
+        hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        hash ^ (hash >> 31)
     }
-    hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ (hash >> 31)
 }
 
 /// Whether all nodes are usable as queue nodes for this client.

@@ -12,7 +12,7 @@ const IDS: [&str; 5] = [
 fn ranked<'a>(key: &'a str, nodes: &'a [usize]) -> impl Iterator<Item = (u64, NodeId)> + 'a {
     nodes
         .iter()
-        .map(move |node| (rendezvous_hash(key, IDS[*node]), NodeId(*node)))
+        .map(move |node| (rendezvous_hash(key)(IDS[*node]), NodeId(*node)))
 }
 
 fn among(key: &str, nodes: &[usize]) -> usize {
@@ -100,5 +100,5 @@ fn during_faults_a_release_notifies_on_every_possible_queue_node() {
 /// Clients of different versions must choose the same queue node.
 #[test]
 fn the_hash_that_chooses_the_queue_node_matches_its_pinned_value() {
-    assert_eq!(rendezvous_hash("job", IDS[0]), 0x1f6b_9cd8_01bc_ff09);
+    assert_eq!(rendezvous_hash("job")(IDS[0]), 0x1f6b_9cd8_01bc_ff09);
 }
