@@ -8,7 +8,7 @@ use std::time::Duration;
 use redis::{ErrorKind, RedisResult};
 use tokio::io::AsyncWrite;
 
-use super::{Batching, DeferredWake, LockedCalls, Shared};
+use super::{Batching, Deferred, LockedCalls, Shared};
 use crate::node::connection::{
     MonitoredStream, ReadBuffer, StallDetector, classify_errors, closed_connection_error,
 };
@@ -41,7 +41,7 @@ pub(crate) struct Driver<B: Batching> {
     /// The longest stall timeout that the calls written since the last read allow.
     stall_timeout_max: Duration,
     /// Scratch buffer for the wake-ups that result from a read. Empty between polls.
-    ready: Vec<DeferredWake<B>>,
+    ready: Deferred<B>,
     /// Scratch buffer for the calls of the next write. Empty between polls.
     calls: Vec<(usize, B::Commands)>,
     /// How many of the encoded bytes have been written.
@@ -97,7 +97,7 @@ impl<B: Batching> Driver<B> {
             stall_detector: StallDetector::default(),
             timeouts: None,
             stall_timeout_max: Duration::MAX,
-            ready: Vec::new(),
+            ready: Deferred::new(),
             calls: Vec::new(),
             written: 0,
             is_flushed: true,
@@ -158,7 +158,7 @@ impl<B: Batching> Driver<B> {
             deferred: &mut self.ready,
         });
         drop(state);
-        self.ready.drain(..).for_each(DeferredWake::run);
+        self.ready.run();
         Poll::Ready(Ok(()))
     }
 

@@ -70,22 +70,26 @@ struct State<B: Batching> {
     detached: Option<DetachedStream<B>>,
 }
 
-/// Work to do after unlocking the `state` mutex: pass on the report of a finished call, and then
-/// wake a caller or the driver.
-struct DeferredWake<B: Batching> {
-    report: Option<B::Report>,
-    waker: Option<Waker>,
+/// Work to do after unlocking the `state` mutex: pass on the reports of finished calls, and then
+/// wake callers or the driver. The lists are separate, because reports are large, and most calls
+/// have none.
+struct Deferred<B: Batching> {
+    reports: Vec<B::Report>,
+    wakers: Vec<Waker>,
 }
 
-impl<B: Batching> DeferredWake<B> {
+impl<B: Batching> Deferred<B> {
+    fn new() -> Self {
+        Self {
+            reports: Vec::new(),
+            wakers: Vec::new(),
+        }
+    }
+
     /// Do not hold the `state` mutex, because both steps run code outside the multiplexer.
-    fn run(self) {
-        if let Some(report) = self.report {
-            B::report(report);
-        }
-        if let Some(waker) = self.waker {
-            waker.wake();
-        }
+    fn run(&mut self) {
+        self.reports.drain(..).for_each(B::report);
+        self.wakers.drain(..).for_each(Waker::wake);
     }
 }
 
@@ -118,20 +122,21 @@ impl<B: Batching> Multiplexer<B> {
     /// written if the stream was detached during runtime shutdown.
     pub(super) fn enqueue(&self, call: B::Call) -> QueuedCall<B> {
         let mut state = self.0.state.lock();
-        let is_ended = state.ended.is_some();
-        let commands = B::commands(&call);
-        let late = (is_ended && B::is_cleanup(commands)).then(|| commands.clone());
         let slot = state.calls.insert(call);
-        let ready = if is_ended {
-            state.finish(slot)
-        } else {
-            state.enqueue(slot)
-        };
-        drop(state);
-        if late.is_some() {
-            self.0.drive_detached(late);
+        if state.ended.is_some() {
+            let commands = B::commands(state.calls.get(slot));
+            let late = B::is_cleanup(commands).then(|| commands.clone());
+            let mut ready = Deferred::new();
+            state.finish(slot, &mut ready);
+            drop(state);
+            if late.is_some() {
+                self.0.drive_detached(late);
+            }
+            ready.run();
+        } else if let Some(driver) = state.enqueue(slot) {
+            drop(state);
+            driver.wake();
         }
-        ready.run();
         QueuedCall {
             shared: Arc::clone(&self.0),
             slot: Some(slot),
@@ -230,7 +235,7 @@ impl<B: Batching> Drop for QueuedCall<B> {
 /// The pending calls, while the driver holds their mutex to [deliver](Batching::deliver) replies.
 pub(crate) struct LockedCalls<'a, B: Batching> {
     state: &'a mut State<B>,
-    deferred: &'a mut Vec<DeferredWake<B>>,
+    deferred: &'a mut Deferred<B>,
 }
 
 impl<B: Batching> LockedCalls<'_, B> {
@@ -240,29 +245,26 @@ impl<B: Batching> LockedCalls<'_, B> {
 
     /// Hands a call back to its caller.
     pub(super) fn finish(&mut self, slot: usize) {
-        self.deferred.push(self.state.finish(slot));
+        self.state.finish(slot, self.deferred);
     }
 
     /// Queues a call again, behind all calls that are queued now.
     pub(super) fn retry(&mut self, slot: usize) {
-        self.deferred.push(self.state.enqueue(slot));
+        self.deferred.wakers.extend(self.state.enqueue(slot));
     }
 }
 
 impl<B: Batching> State<B> {
-    fn enqueue(&mut self, slot: usize) -> DeferredWake<B> {
+    fn enqueue(&mut self, slot: usize) -> Option<Waker> {
         self.calls.enqueue(slot);
-        DeferredWake {
-            report: None,
-            waker: self.driver.take(),
-        }
+        self.driver.take()
     }
 
-    fn finish(&mut self, slot: usize) -> DeferredWake<B> {
-        DeferredWake {
-            report: B::take_report(self.calls.get(slot)),
-            waker: self.calls.finish(slot),
+    fn finish(&mut self, slot: usize, deferred: &mut Deferred<B>) {
+        if let Some(report) = B::take_report(self.calls.get(slot)) {
+            deferred.reports.push(report);
         }
+        deferred.wakers.extend(self.calls.finish(slot));
     }
 }
 

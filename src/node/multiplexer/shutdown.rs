@@ -22,7 +22,7 @@ use redis::RedisError;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::unconstrained;
 
-use super::{Batching, DeferredWake, Shared};
+use super::{Batching, Deferred, Shared};
 use crate::node::connection::{MonitoredStream, PendingCalls};
 
 /// `CLIENT REPLY OFF`, encoded, which keeps the server from replying to the commands. A reply would
@@ -78,11 +78,13 @@ impl<B: Batching> Shared<B> {
         let settings = state.settings;
         state.detached =
             stream.map(|stream| DetachedStream::new(stream, &mut state.calls, settings));
-        let slots = state.calls.occupied_slots().into_iter();
-        let ready: Vec<_> = slots.map(|slot| state.finish(slot)).collect();
+        let mut ready = Deferred::new();
+        for slot in state.calls.occupied_slots() {
+            state.finish(slot, &mut ready);
+        }
         drop(state);
         self.drive_detached(None);
-        ready.into_iter().for_each(DeferredWake::run);
+        ready.run();
     }
 
     /// Writes pending commands, including `cleanup`, to the detached stream, and discards incoming
