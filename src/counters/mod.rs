@@ -318,7 +318,8 @@ impl Counters {
 pub(crate) struct OutcomeTimer<'a> {
     counters: &'a Counters,
     record: fn(&Counters, Outcome, Duration),
-    began: Moment,
+    /// `None` without the feature `metrics`, because nothing else uses the duration.
+    began: Option<Moment>,
     outcome: Outcome,
 }
 
@@ -327,7 +328,7 @@ impl<'a> OutcomeTimer<'a> {
         Self {
             counters: counts,
             record: observe,
-            began: counts.env.now(),
+            began: cfg!(feature = "metrics").then(|| counts.env.now()),
             outcome: Outcome::Cancelled,
         }
     }
@@ -342,11 +343,8 @@ impl<'a> OutcomeTimer<'a> {
 
 impl Drop for OutcomeTimer<'_> {
     fn drop(&mut self) {
-        (self.record)(
-            self.counters,
-            self.outcome,
-            self.began.until(self.counters.env.now()),
-        );
+        let took = self.began.map(|at| at.until(self.counters.env.now()));
+        (self.record)(self.counters, self.outcome, took.unwrap_or_default());
     }
 }
 

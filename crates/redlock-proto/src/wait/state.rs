@@ -326,10 +326,10 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
     /// Clears our number in the wait queue if another waiter has removed us. That happens when we
     /// were the head, and our future was not polled in time.
     fn clear_number_if_removed(&mut self, queues: &mut WaitQueues<W, E>) {
-        let queue = queues.queue_mut(self.awaited_resource());
-        self.number = self
-            .number
-            .filter(|number| queue.is_some_and(|queue| queue.contains(*number)));
+        self.number = self.number.filter(|number| {
+            let queue = queues.queue_mut(self.awaited_resource());
+            queue.is_some_and(|queue| queue.contains(*number))
+        });
     }
 
     fn choose_step(&mut self, queues: &mut WaitQueues<W, E>, now: Moment) -> WaitStep {
