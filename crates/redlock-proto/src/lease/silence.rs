@@ -7,7 +7,7 @@ use crate::types::Ttl;
 
 /// A node is silent after this many node timeouts without a reply. The factor is above one because
 /// another client's slow command can delay the replies of a healthy node.
-const SILENT_AFTER_NODE_TIMEOUTS: u32 = 4;
+pub(crate) const SILENT_AFTER_NODE_TIMEOUTS: u32 = 4;
 
 /// The most that a long TTL raises the stall timeout to. Locking stops for that long if the
 /// connections to a quorum die without notice.

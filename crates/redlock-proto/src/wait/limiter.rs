@@ -10,7 +10,8 @@
 //! - A timeout lowers the limit to one attempt, or halves a limit that is already that low. The
 //!   nodes can then catch up. Fast rounds raise the limit again, exponentially.
 //! - A limit below one means a pause between two attempts. With many clients, even one attempt of
-//!   each can be too much for the nodes.
+//!   each can be too much for the nodes. A new limit has no pauses, because the nodes may only have
+//!   stopped for a moment.
 //!
 //! A caller without a *permit* is *held back* before its attempt has a token, a lease or a running
 //! timeout, so the limiter has no effect on safety. Renewals and releases need no permit.
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use super::backoff::{POLL_INTERVAL, random_duration_up_to};
 use super::state::ROUNDS_PER_ATTEMPT;
+use crate::lease::silence::SILENT_AFTER_NODE_TIMEOUTS;
 use crate::types::Moment;
 
 /// The limit ends when no round has failed and no caller was held back for this long. Callers that
@@ -75,6 +77,9 @@ struct Limit {
     /// When `attempts` was last lowered. The timeouts of earlier rounds have the same cause, and do
     /// not lower it again.
     lowered_at: Moment,
+    /// Pauses begin with the first timeout from this time on. A node that has stopped is silent by
+    /// then, and has no attempt left to time out. So that timeout shows that nodes reply too late.
+    pauses_from: Moment,
     paused_until: Moment,
     /// The shortest recent round, and when the last round ended.
     shortest_round: Duration,
@@ -241,6 +246,7 @@ impl<W> AttemptLimiter<W> {
         }
         if let Some(limit) = &mut self.limit
             && limit.attempts < 1.0
+            && limit.pauses_from <= limit.lowered_at
             && !self.held_back.is_empty()
         {
             let longest = took.mul_f64(1.0 / limit.attempts - 1.0);
@@ -254,6 +260,7 @@ impl<W> AttemptLimiter<W> {
                 attempts: 1.0,
                 lapses_at: now + LAPSE,
                 lowered_at: now,
+                pauses_from: now + self.node_timeout * (SILENT_AFTER_NODE_TIMEOUTS + 1),
                 paused_until: now,
                 shortest_round: self.node_timeout,
                 measured_at: now,

@@ -98,16 +98,22 @@ fn simultaneous_timeouts_lower_the_limit_once() {
 }
 
 #[test]
-fn a_limit_below_one_pauses_between_attempts_if_a_caller_waits() {
+fn a_limit_below_one_pauses_between_attempts_if_a_caller_waits_and_the_timeouts_last() {
     let mut limiter = limited();
-    limiter.fail_round(250, 250, 500);
-    assert!(limiter.has_capacity(at(500)));
-    let _permits = limiter.take_permits(500);
-    let mut waiting = Admission::new(at(500));
-    assert_eq!(limiter.hold_back(&mut waiting, 'a', Moment::NEVER), at(750));
-    limiter.fail_round(500, 250, 750);
-    assert_eq!(limiter.attempts(), Some(0.25));
-    assert!(!limiter.has_capacity(at(1499)) && limiter.has_capacity(at(1500)));
+    let _permits = limiter.take_permits(250);
+    let mut waiting = Admission::new(at(250));
+    assert_eq!(limiter.hold_back(&mut waiting, 'a', Moment::NEVER), at(500));
+    for began in [250, 500, 750, 1000] {
+        limiter.fail_round(began, 250, began + 250);
+        assert!(limiter.has_capacity(at(began + 250)));
+    }
+    limiter.fail_round(1250, 250, 1500);
+    assert_eq!(limiter.attempts(), Some(LIMIT_MIN));
+    assert!(!limiter.has_capacity(at(2499)) && limiter.has_capacity(at(2500)));
+
+    limiter.leave(&mut waiting);
+    limiter.fail_round(2500, 250, 2750);
+    assert!(limiter.has_capacity(at(2750)));
 }
 
 #[test]
