@@ -16,7 +16,7 @@ DEFAULT_SIGNALS := $(shell env --default-signal true 2>/dev/null && echo env --d
 # the one test program reports success, and at least one test.
 SOME_PASSED = perl -pe 'BEGIN { $$| = 1 } $$ok = /ok\. [1-9]/ if /^test result: /; END { warn "a test has failed, or none has run\n" if $$? = !$$ok }'
 
-# Most tests wait for servers, so that many run side by side.
+# Most tests wait for servers, so several run side by side. More threads would starve those servers on two cores.
 export RUST_TEST_THREADS ?= 10
 
 # The limit on the default dependencies. A lock is a small part of a service, and must not dominate its build.
@@ -44,8 +44,8 @@ demo: setup ## watch the lock survive faults on a local cluster; ARGS go to `red
 quick: ## run the unit tests and small models of the protocol; needs no server, and takes under a minute once built
 	$(CARGO) test --locked -p redlock-proto -p redlock-resp
 
-test: setup ## run the tests that every change must pass, against real servers; about 15 minutes the first time
-	$(DEFAULT_SIGNALS) $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
+test: setup ## run the tests that every change must pass, against real servers; ARGS="--test contract NAME" runs one
+	$(if $(ARGS),,sh scripts/test.sh) $(DEFAULT_SIGNALS) $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
 
 # Redis 8.4 and Valkey 9 release a lock with a native command, which older servers lack.
 # Each of these modules is a prerequisite, so that a renamed module is not skipped in silence.
