@@ -282,3 +282,15 @@ async fn the_gauge_of_a_periodic_job_has_the_time_of_its_last_success() {
     let exported = value(&page, &format!("{gauge}, lock=report"));
     assert!((exported - succeeded.as_secs_f64()).abs() < 0.01);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_recorder_that_is_installed_late_gets_the_metrics_of_later_locks() {
+    let redlock = InProcessCluster::new().connect().await;
+    drop(redlock.lock("before").await.unwrap());
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let page = recorder.handle();
+    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let _guard = redlock.lock("after").await.unwrap();
+    assert_eq!(value(&page, "redlock_leases_held"), 1.0);
+    assert_eq!(value(&page, "redlock_attempts_total, outcome=won"), 1.0);
+}

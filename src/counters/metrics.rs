@@ -146,39 +146,76 @@ pub(super) fn update_metric(
 
 /// Updates a metric. `subject` is the label that names a node, an election or a job, and its
 /// value.
-///
-/// The metric is looked up on each update, because a recorder may drop an idle metric, and a cached
-/// handle would not notice. Gauges are updated by increments, so a recorder must not drop them:
-/// their value would be wrong afterwards.
-#[cfg_attr(
-    not(feature = "metrics"),
-    expect(unused_variables, reason = "nobody is told")
-)]
 pub(super) fn update_named_metric(
     name: &'static str,
     subject: Option<(&'static str, &Arc<str>)>,
     labels: Labels<'_>,
     change: MetricUpdate,
 ) {
-    // Update both supported versions of the `metrics` crate. A program installs a recorder for only
-    // one of them, and an update sent only to the other would be lost silently.
+    Series::new(name, subject, labels).update(change);
+}
+
+/// A time series: a metric with its labels. Building and hashing its key costs more than an update,
+/// so the counters keep the series that every lock updates.
+///
+/// It has a key for both supported versions of the `metrics` crate. A program installs a recorder
+/// for only one of them, and an update sent only to the other would be lost silently.
+pub(super) struct Series {
     #[cfg(feature = "metrics")]
-    macro_rules! tell {
-        ($($facade:ident)+) => {$({
-            let subject = subject.map(|(key, value)| $facade::Label::new(key, Arc::clone(value)));
-            let labels = labels.iter().map(|(key, value)| $facade::Label::from_static_parts(key, value));
-            let labels: Vec<_> = subject.into_iter().chain(labels).collect();
-            match change {
-                MetricUpdate::Counter(by) => $facade::counter!(name, labels).increment(by as u64),
-                MetricUpdate::Gauge(by) => $facade::gauge!(name, labels).increment(by),
-                MetricUpdate::SetGauge(to) => $facade::gauge!(name, labels).set(to),
-                MetricUpdate::Histogram(time) => $facade::histogram!(name, labels).record(time),
-            }
-        })+};
+    metrics: metrics::Key,
+    #[cfg(feature = "metrics")]
+    metrics_0_24: metrics_0_24::Key,
+}
+
+#[cfg_attr(
+    not(feature = "metrics"),
+    expect(unused_variables, unused_macros, reason = "nobody is told")
+)]
+impl Series {
+    pub(super) fn new(
+        name: &'static str,
+        subject: Option<(&'static str, &Arc<str>)>,
+        labels: Labels<'_>,
+    ) -> Self {
+        macro_rules! key {
+            ($facade:ident) => {{
+                let subject =
+                    subject.map(|(key, value)| $facade::Label::new(key, Arc::clone(value)));
+                let labels = labels
+                    .iter()
+                    .map(|(key, value)| $facade::Label::from_static_parts(key, value));
+                let labels: Vec<_> = subject.into_iter().chain(labels).collect();
+                $facade::Key::from_parts(name, labels)
+            }};
+        }
+        Self {
+            #[cfg(feature = "metrics")]
+            metrics: key!(metrics),
+            #[cfg(feature = "metrics")]
+            metrics_0_24: key!(metrics_0_24),
+        }
     }
-    #[cfg(feature = "metrics")]
-    if !crate::types::is_thread_muted() {
-        tell!(metrics metrics_0_24);
+
+    /// Looks the series up in the recorder, and updates it. A cached handle would not notice a
+    /// recorder that is installed later, or that drops an idle metric. Gauges are updated by
+    /// increments, so a recorder must not drop them: their value would be wrong afterwards.
+    pub(super) fn update(&self, change: MetricUpdate) {
+        macro_rules! tell {
+            ($($facade:ident)+) => {$({
+                let key = &self.$facade;
+                let origin = &$facade::Metadata::new(module_path!(), $facade::Level::INFO, Some(module_path!()));
+                $facade::with_recorder(|recorder| match change {
+                    MetricUpdate::Counter(by) => recorder.register_counter(key, origin).increment(by as u64),
+                    MetricUpdate::Gauge(by) => recorder.register_gauge(key, origin).increment(by),
+                    MetricUpdate::SetGauge(to) => recorder.register_gauge(key, origin).set(to),
+                    MetricUpdate::Histogram(time) => recorder.register_histogram(key, origin).record(time),
+                });
+            })+};
+        }
+        #[cfg(feature = "metrics")]
+        if !crate::types::is_thread_muted() {
+            tell!(metrics metrics_0_24);
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::error::{LockError, Loss, NodeVote};
 use crate::types::{Env, Moment, NodeId};
 
-use metrics::{MetricUpdate, update_metric, update_named_metric};
+use metrics::{MetricUpdate, Series, update_metric, update_named_metric};
 pub(crate) use node::{NodeCounters, NodeGauges};
 pub use stats::{Attempts, Losses, NodeStats, Renewals, Stats, VoteCounts};
 
@@ -74,7 +74,34 @@ impl Outcome {
 pub(crate) struct Counters {
     env: Arc<dyn Env>,
     totals: Totals,
+    series: LockSeries,
     nodes: Box<[NodeCounters]>,
+}
+
+/// The time series that every lock updates. The arrays are indexed by [`Outcome`].
+struct LockSeries {
+    attempts: [Series; Outcome::ALL.len()],
+    attempt_seconds: [Series; Outcome::ALL.len()],
+    wait_seconds: [Series; Outcome::ALL.len()],
+    waiting: Series,
+    leases_held: Series,
+    hold_seconds: Series,
+}
+
+impl LockSeries {
+    fn new() -> Self {
+        let by_outcome = |name| {
+            Outcome::ALL.map(|outcome| Series::new(name, None, &[("outcome", outcome.label())]))
+        };
+        Self {
+            attempts: by_outcome("redlock_attempts_total"),
+            attempt_seconds: by_outcome("redlock_attempt_seconds"),
+            wait_seconds: by_outcome("redlock_wait_seconds"),
+            waiting: Series::new("redlock_waiting", None, &[]),
+            leases_held: Series::new("redlock_leases_held", None, &[]),
+            hold_seconds: Series::new("redlock_hold_seconds", None, &[]),
+        }
+    }
 }
 
 /// The counters that are not specific to one node.
@@ -109,14 +136,9 @@ impl Counters {
                 MetricUpdate::Counter(0),
             );
         }
-        for outcome in Outcome::ALL {
-            let labels = [("outcome", outcome.label())];
-            update_metric(
-                "redlock_attempts_total",
-                None,
-                &labels,
-                MetricUpdate::Counter(0),
-            );
+        let series = LockSeries::new();
+        for attempts in &series.attempts {
+            attempts.update(MetricUpdate::Counter(0));
         }
         update_metric(
             "redlock_held_back_total",
@@ -127,6 +149,7 @@ impl Counters {
         Self {
             env,
             totals: Totals::default(),
+            series,
             nodes: names.iter().map(NodeCounters::new).collect(),
         }
     }
@@ -148,37 +171,21 @@ impl Counters {
 
     fn record_attempt(&self, outcome: Outcome, took: Duration) {
         increment_counter(&self.totals.attempts[outcome as usize], 1);
-        let labels = [("outcome", outcome.label())];
-        update_metric(
-            "redlock_attempts_total",
-            None,
-            &labels,
-            MetricUpdate::Counter(1),
-        );
-        update_metric(
-            "redlock_attempt_seconds",
-            None,
-            &labels,
-            MetricUpdate::Histogram(took),
-        );
+        self.series.attempts[outcome as usize].update(MetricUpdate::Counter(1));
+        self.series.attempt_seconds[outcome as usize].update(MetricUpdate::Histogram(took));
     }
 
     /// Starts counting a wait for a lock, which may take one attempt or many.
     pub(crate) fn start_wait_timer(&self) -> OutcomeTimer<'_> {
         self.totals.waiting.fetch_add(1, Ordering::Relaxed);
-        update_metric("redlock_waiting", None, &[], MetricUpdate::Gauge(1.0));
+        self.series.waiting.update(MetricUpdate::Gauge(1.0));
         OutcomeTimer::start(self, Self::record_wait)
     }
 
     fn record_wait(&self, outcome: Outcome, took: Duration) {
         self.totals.waiting.fetch_sub(1, Ordering::Relaxed);
-        update_metric("redlock_waiting", None, &[], MetricUpdate::Gauge(-1.0));
-        update_metric(
-            "redlock_wait_seconds",
-            None,
-            &[("outcome", outcome.label())],
-            MetricUpdate::Histogram(took),
-        );
+        self.series.waiting.update(MetricUpdate::Gauge(-1.0));
+        self.series.wait_seconds[outcome as usize].update(MetricUpdate::Histogram(took));
     }
 
     /// Counts a call that the attempt limiter holds back.
@@ -242,7 +249,7 @@ impl Counters {
 
     pub(crate) fn record_lease_start(&self) {
         self.totals.held.fetch_add(1, Ordering::Relaxed);
-        update_metric("redlock_leases_held", None, &[], MetricUpdate::Gauge(1.0));
+        self.series.leases_held.update(MetricUpdate::Gauge(1.0));
     }
 
     /// Adds `change` to the number of background campaigns that lead `election`.
@@ -270,13 +277,10 @@ impl Counters {
     pub(crate) fn record_lease_end(&self, loss: Option<&Loss>, held: Duration) {
         let totals = &self.totals;
         totals.held.fetch_sub(1, Ordering::Relaxed);
-        update_metric("redlock_leases_held", None, &[], MetricUpdate::Gauge(-1.0));
-        update_metric(
-            "redlock_hold_seconds",
-            None,
-            &[],
-            MetricUpdate::Histogram(held),
-        );
+        self.series.leases_held.update(MetricUpdate::Gauge(-1.0));
+        self.series
+            .hold_seconds
+            .update(MetricUpdate::Histogram(held));
         match loss {
             Some(loss) => self.record_loss(loss),
             None => increment_counter(&totals.released, 1),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::metrics::{self, Labels, MetricUpdate};
+use super::metrics::{self, Labels, MetricUpdate, Series};
 use super::{NodeStats, Renewals, VoteCounts, increment_counter, load_counter};
 use crate::error::{NodeFailure, NodeVote};
 use crate::protocol::Vote;
@@ -34,7 +34,6 @@ pub(crate) struct NodeGauges {
     pub(crate) round_trip: Duration,
 }
 
-#[derive(Default)]
 pub(crate) struct NodeCounters {
     name: Arc<str>,
     /// The number of votes in attempts, indexed like [`VOTE_LABELS`].
@@ -44,13 +43,22 @@ pub(crate) struct NodeCounters {
     connected: AtomicU64,
     /// The value last reported to the gauge of pending releases.
     releases_pending: AtomicU64,
+    /// The time series that every lock updates.
+    grants: Series,
+    round_trips: Series,
 }
 
 impl NodeCounters {
     pub(crate) fn new(name: &Arc<str>) -> Self {
         let this = Self {
             name: Arc::clone(name),
-            ..Self::default()
+            votes: Default::default(),
+            renewals: Default::default(),
+            restored: AtomicU64::new(0),
+            connected: AtomicU64::new(0),
+            releases_pending: AtomicU64::new(0),
+            grants: vote_series(name, Vote::Granted, ""),
+            round_trips: Series::new("redlock_round_trip_seconds", Some(("node", name)), &[]),
         };
         // Initialize the gauge, so that a node that was never reached also has a time series.
         this.update_metric("redlock_node_connected", &[], MetricUpdate::Gauge(0.0));
@@ -71,18 +79,17 @@ impl NodeCounters {
     }
 
     pub(crate) fn record_vote(&self, vote: &NodeVote) {
-        let (vote, reason) = match vote {
-            NodeVote::Granted => (0, ""),
-            NodeVote::Denied => (1, ""),
-            NodeVote::Unknown(failure) => (2, failure.kind()),
+        let (vote, series) = match vote {
+            NodeVote::Granted => (Vote::Granted, &self.grants),
+            NodeVote::Denied => (Vote::Denied, &vote_series(&self.name, Vote::Denied, "")),
+            NodeVote::Unknown(failure) => (
+                Vote::Unknown,
+                &vote_series(&self.name, Vote::Unknown, failure.kind()),
+            ),
             NodeVote::NotAwaited => return,
         };
-        increment_counter(&self.votes[vote], 1);
-        self.update_metric(
-            "redlock_votes_total",
-            &[("vote", VOTE_LABELS[vote]), ("reason", reason)],
-            MetricUpdate::Counter(1),
-        );
+        increment_counter(&self.votes[vote as usize], 1);
+        series.update(MetricUpdate::Counter(1));
     }
 
     /// Counts the votes in the reply to one renewal command, one vote per lease.
@@ -147,8 +154,7 @@ impl NodeCounters {
     }
 
     pub(crate) fn record_round_trip(&self, sample: Duration) {
-        let update = MetricUpdate::Histogram(sample);
-        self.update_metric("redlock_round_trip_seconds", &[], update);
+        self.round_trips.update(MetricUpdate::Histogram(sample));
     }
 
     /// Returns a snapshot of the node's counters, together with its current state.
@@ -177,4 +183,9 @@ impl NodeCounters {
             round_trip: Some(state.round_trip).filter(|mean| !mean.is_zero()),
         }
     }
+}
+
+fn vote_series(node: &Arc<str>, vote: Vote, reason: &'static str) -> Series {
+    let labels = [("vote", VOTE_LABELS[vote as usize]), ("reason", reason)];
+    Series::new("redlock_votes_total", Some(("node", node)), &labels)
 }
