@@ -21,6 +21,8 @@ pub(crate) struct Sample {
     pub(crate) cpu: Duration,
     /// The CPU time of one node per cycle, which the testbed fills in; zero if it is not measured.
     pub(crate) node_cpu: Duration,
+    /// How many acquisitions and releases reach a node at once, which the testbed fills in too.
+    pub(crate) calls_per_write: f64,
     pub(crate) cycles: usize,
     /// The number of cycles that ended with an error.
     pub(crate) failed: usize,
@@ -63,6 +65,7 @@ pub(crate) async fn run(
         cycles_per_second: cycles as f64 / took.as_secs_f64(),
         cpu: cpu.div_f64(cycles as f64),
         node_cpu: Duration::ZERO,
+        calls_per_write: 0.0,
         cycles,
         failed: all.failed,
         took,

@@ -25,6 +25,8 @@ pub(crate) struct Row {
     pub(crate) cpu: Option<Measured>,
     /// One node's CPU time per cycle, in seconds. `None` with slow links or faulty nodes.
     pub(crate) node_cpu: Option<Measured>,
+    /// The size of the batches that a node gets. `None` in the same cases.
+    pub(crate) calls_per_write: Option<Measured>,
 }
 
 /// One figure of a row.
@@ -41,6 +43,7 @@ pub(crate) const P50: Figure = |sample| sample.p50.as_secs_f64();
 pub(crate) const P99: Figure = |sample| sample.p99.as_secs_f64();
 pub(crate) const RATE: Figure = |sample| sample.cycles_per_second;
 pub(crate) const CPU: Figure = |sample| sample.cpu.as_secs_f64();
+const CALLS_PER_WRITE: Figure = |sample| sample.calls_per_write;
 const NODE_CPU: Figure = |sample| sample.node_cpu.as_secs_f64();
 
 pub(crate) fn of_section<'a>(records: &'a [Record], section: &str) -> Vec<&'a Record> {
@@ -83,6 +86,7 @@ fn row(records: &[&Record], cell: Cell) -> Option<Row> {
         rate: measured(RATE)?,
         cpu: measured(CPU).filter(|_| is_local),
         node_cpu: measured(NODE_CPU).filter(|_| is_local && is_healthy),
+        calls_per_write: measured(CALLS_PER_WRITE).filter(|_| is_local && is_healthy),
     })
 }
 
@@ -127,6 +131,7 @@ impl Row {
             "cycles_per_second": self.rate.json(),
             "client_cpu_seconds": self.cpu.map(Measured::json),
             "node_cpu_seconds": self.node_cpu.map(Measured::json),
+            "calls_per_write": self.calls_per_write.map(Measured::json),
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::report::{Measured, Row};
 /// The heading of a column, and the function that returns its text for a row.
 struct Column(&'static str, fn(&Row) -> String);
 
-const COLUMNS: [Column; 12] = [
+const COLUMNS: [Column; 13] = [
     Column("runtime", |row| row.cell.condition.runtime.to_string()),
     Column("nodes", |row| row.cell.condition.nodes.to_string()),
     Column("added round trip", |row| {
@@ -25,6 +25,10 @@ const COLUMNS: [Column; 12] = [
     Column("cycles/s", |row| figure(Some(row.rate), grouped)),
     Column("client CPU", |row| figure(row.cpu, duration)),
     Column("node CPU", |row| figure(row.node_cpu, duration)),
+    Column("calls per write", |row| {
+        row.calls_per_write
+            .map_or("-".to_owned(), |calls| format!("{:.1}", calls.value))
+    }),
     Column("failed cycles", |row| row.failed.to_string()),
 ];
 

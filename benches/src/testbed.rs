@@ -57,6 +57,14 @@ struct ClientKey {
     side: Side,
 }
 
+struct NodeUsage {
+    /// The mean of all nodes.
+    cpu: Duration,
+    /// The first node's socket reads, if it reports them. They stand in for the client's writes,
+    /// which other crates do not count.
+    reads: f64,
+}
+
 impl Testbed {
     /// Starts the nodes for a condition. The condition's fault is applied later, by `break_nodes`.
     pub(crate) fn start(condition: Condition, runtimes: &Runtimes) -> Result<Self, Error> {
@@ -105,23 +113,31 @@ impl Testbed {
             format!("bench:{runtime}{side:02}:{task:06}")
         });
         let batch = batch::run(self.connected[&connection].clone(), names.collect(), length);
-        let before = self.node_cpu()?;
+        let before = self.node_usage()?;
         let mut sample = runtime.spawn(batch).await??;
-        if let (Some(before), Some(after)) = (before, self.node_cpu()?) {
-            sample.node_cpu = after.saturating_sub(before).div_f64(sample.cycles as f64);
+        if let (Some(before), Some(after)) = (before, self.node_usage()?) {
+            let cycles = sample.cycles as f64;
+            sample.node_cpu = after.cpu.saturating_sub(before.cpu).div_f64(cycles);
+            sample.calls_per_write = 2.0 * cycles / (after.reads - before.reads);
         }
         Ok(sample)
     }
 
-    /// Returns the mean CPU time that a node has used. `None` if the condition has a fault, because
+    /// Returns the work that a node has done so far. `None` if the condition has a fault, because
     /// a faulty node does not reply.
-    fn node_cpu(&self) -> Result<Option<Duration>, Error> {
+    fn node_usage(&self) -> Result<Option<NodeUsage>, Error> {
         if self.condition.fault.nodes > 0 {
             return Ok(None);
         }
         let micros: f64 = node_cpu_micros(self.cluster())?.iter().sum();
         let mean = micros / self.condition.nodes as f64;
-        Ok(Some(Duration::from_secs_f64(mean / 1e6)))
+        let reply = self.cluster().command(0, &["INFO", "stats"])?;
+        let mut lines = reply.text().unwrap_or_default().lines();
+        let reads = lines.find_map(|line| line.strip_prefix("total_reads_processed:"));
+        Ok(Some(NodeUsage {
+            cpu: Duration::from_secs_f64(mean / 1e6),
+            reads: reads.map_or(Ok(f64::NAN), str::parse)?,
+        }))
     }
 
     /// Applies the condition's fault to the last nodes of the testbed.
