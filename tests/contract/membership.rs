@@ -23,6 +23,8 @@ const TTL: Duration = Duration::from_secs(6);
 /// [`TTL`], and an observation.
 const CHANGE: Duration = Duration::from_secs(13);
 const CLIENTS: usize = 8;
+/// Much longer than a handover, so that a wrong grant almost always meets a holder.
+const HOLD: Duration = Duration::from_millis(40);
 /// A restarted service that gets no lock for this long is locked out. On a starved machine, each
 /// turn of another service can take a whole [`TTL`]. The simulation checks that there is no delay.
 const LOCKOUT: Duration = Duration::from_secs(180);
@@ -213,7 +215,7 @@ impl Service {
                 };
                 let client = format!("service {} {lists:?}", self.number);
                 let mut section = has_begun(client, requested_at, &guard);
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                tokio::time::sleep(HOLD).await;
                 see(&guard, &mut section);
                 section.ended_at = Some(origin());
                 let _ = guard.release().await;

@@ -97,6 +97,7 @@ async fn a_slowly_acquired_lease_is_renewed_in_time() {
 /// The bug: the shutdown gave up after a fixed time, however many locks had to be released.
 #[test]
 fn shutdown_waits_for_all_releases_while_a_slow_node_keeps_replying() {
+    const PART: i64 = 512;
     let cluster = servers(1);
     let runtime = on_one_thread();
     // Longer than the node is silent below, even if the machine pauses for a while.
@@ -121,7 +122,10 @@ fn shutdown_waits_for_all_releases_while_a_slow_node_keeps_replying() {
                 cluster.resume(0).unwrap();
                 let resumed = now();
                 let before = keys();
-                while before - keys() < 512 && resumed.elapsed() < limit / 16 {}
+                if before <= PART {
+                    break;
+                }
+                while before - keys() < PART && resumed.elapsed() < limit / 16 {}
             }
         });
         runtime.block_on(redlock.shutdown());

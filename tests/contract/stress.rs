@@ -23,6 +23,8 @@ const NAMES: u64 = 3;
 const RUNS: Duration = Duration::from_secs(10);
 /// A quorum is always left, so that the run makes progress.
 const FAULTY_MAX: usize = 2;
+/// The longest pause of a task that got no lock.
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_faults_cause_no_violation_or_leak() {
@@ -132,6 +134,7 @@ impl Worker {
             let lock = self.some_lock().ttl(self.ttl()).retry(self.retry());
             let requested_at = origin();
             let Some(guard) = self.try_to_lock(&lock).await else {
+                tokio::time::sleep(self.random.duration_up_to(BACKOFF_MAX)).await;
                 continue;
             };
             let mut section = has_begun(format!("task {}", self.id), requested_at, &guard);

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use super::wait::now;
 
-/// Interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The bounds of the interval between two checks of a condition.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Timeout of [`eventually_blocking`]. Long enough to outlast a temporary freeze of the machine.
 const BLOCKING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +33,7 @@ pub fn eventually(
                 began.elapsed() < limit,
                 "not within {limit:?}: {what:?} (waited for at {caller})"
             );
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(poll_interval(began.elapsed())).await;
         }
     }
 }
@@ -50,8 +51,13 @@ pub fn eventually_blocking(what: &str, mut holds: impl FnMut() -> bool) {
             began.elapsed() < BLOCKING_TIMEOUT,
             "timed out waiting for: {what}"
         );
-        thread::sleep(POLL_INTERVAL);
+        thread::sleep(poll_interval(began.elapsed()));
     }
+}
+
+/// The interval grows with the wait, because a check may open connections or run a program.
+fn poll_interval(waited: Duration) -> Duration {
+    (waited / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
 }
 
 /// A deterministic, seeded random number generator (SplitMix64).

@@ -13,7 +13,7 @@ use crate::support::{Running, Scene};
 fn candidate(scene: &Scene, name: &str) -> Running {
     let script = format!(
         "run=1; while [ -e {name}-$run ]; do run=$((run + 1)); done; echo $REDLOCK_FENCING_TOKEN >{name}.new; \
-         mv {name}.new {name}-$run; until [ -e go ]; do sleep 0.02; done; exit 7"
+         mv {name}.new {name}-$run; until [ -e go ]; do sleep 0.1; done; exit 7"
     );
     scene.script(&format!("elect --ttl 5s --value {name} job"), &script)
 }

@@ -22,7 +22,7 @@ fn exit_code_survives_an_ignored_sigchld() {
 #[test]
 fn sigterm_reaches_the_command_even_if_it_was_blocked_at_startup() {
     let scene = Scene::new(3);
-    let command = "trap \"exit 42\" TERM; touch ready; while :; do sleep 0.02; done";
+    let command = "trap \"exit 42\" TERM; touch ready; while :; do sleep 0.1; done";
     let tool = scene.shell(&format!(
         "exec env --block-signal redlock run k -- sh -c '{command}'"
     ));
@@ -34,7 +34,7 @@ fn sigterm_reaches_the_command_even_if_it_was_blocked_at_startup() {
 #[test]
 fn a_signal_that_was_ignored_at_the_start_stays_ignored() {
     let scene = Scene::new(3);
-    let command = "touch ready; until [ -e go ]; do sleep 0.02; done; exit 7";
+    let command = "touch ready; until [ -e go ]; do sleep 0.1; done; exit 7";
     let tool = scene.shell(&format!(
         "trap '' HUP; exec redlock run k -- sh -c '{command}'"
     ));
@@ -49,7 +49,7 @@ fn a_signal_that_was_ignored_at_the_start_stays_ignored() {
 #[test]
 fn inherited_child_processes_keep_running_after_the_tool_exits() {
     let scene = Scene::new(3);
-    let child = "(until [ -e go ]; do sleep 0.02; done; touch after) &";
+    let child = "(until [ -e go ]; do sleep 0.1; done; touch after) &";
     let tool = scene.shell(&format!("{child} exec redlock run k -- sh -c 'exit 7'"));
     tool.finish().quietly(7);
     scene.create("go");
@@ -62,7 +62,7 @@ fn orphans_are_reaped() {
     let orphans = "for i in 1 2 3 4 5; do sh -c 'sh -c : & exec true'; done; touch ready";
     let tool = scene.script(
         "run k",
-        &format!("{orphans}; until [ -e go ]; do sleep 0.02; done"),
+        &format!("{orphans}; until [ -e go ]; do sleep 0.1; done"),
     );
     scene.appears("ready");
     let guardian = children(tool.id())[0];
@@ -83,9 +83,9 @@ pub(crate) fn with_job_control(scene: &Scene) -> Dialogue {
 
 const COUNTS: &str = "trap 'echo INT >>signals' INT
 trap 'echo TERM >>signals' TERM
-(trap 'echo child >>signals' INT; while [ ! -e go ]; do sleep 0.02; done) <&0 &
+(trap 'echo child >>signals' INT; while [ ! -e go ]; do sleep 0.1; done) <&0 &
 echo $$ >pid; touch ready
-while [ ! -e go ]; do sleep 0.02; done
+while [ ! -e go ]; do sleep 0.1; done
 exit 7
 ";
 

@@ -222,7 +222,7 @@ fn break_prompts_again_if_the_holder_changed_before_confirmation() {
     ] {
         let hold = |number: usize| {
             let name = format!("{key}-{number}");
-            let script = format!("touch {name}; until [ -e end-{name} ]; do sleep 0.02; done");
+            let script = format!("touch {name}; until [ -e end-{name} ]; do sleep 0.1; done");
             let holder = scene.script(&format!("run --set=owner=me {kind} {key}"), &script);
             scene.appears(&name);
             holder

@@ -36,7 +36,7 @@ fn readers_share_a_key_and_exclude_writers() {
 #[test]
 fn slots_limit_the_number_of_concurrent_commands() {
     let scene = Scene::new(3);
-    let script = "touch slot-$REDLOCK_SLOT; until [ -e go ]; do sleep 0.02; done";
+    let script = "touch slot-$REDLOCK_SLOT; until [ -e go ]; do sleep 0.1; done";
     let holders = [(); 2].map(|()| scene.script("run --slots 2 k", script));
     scene.appears("slot-0");
     scene.appears("slot-1");

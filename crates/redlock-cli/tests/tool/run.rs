@@ -51,6 +51,7 @@ fn a_command_that_exits_immediately_keeps_its_exit_code() {
         let mut tool = scene.start("run k -- sh -c 'exit 3'");
         let mut guardian = None;
         while guardian.is_none() && !tool.is_over() {
+            thread::sleep(Duration::from_millis(1));
             guardian = children(tool.id()).pop();
         }
         // Otherwise the tool was faster than this test.

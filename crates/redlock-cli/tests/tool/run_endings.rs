@@ -11,7 +11,7 @@ use crate::support::{Scene, eventually, program};
 /// Records the signals that it receives. HUP, INT, QUIT and TERM end it, unless it is deaf.
 const MEMBER: &str = r#"
 name=$1
-linger() { while [ -e linger ] && [ ! -e seen ]; do sleep 0.02; done; }
+linger() { while [ -e linger ] && [ ! -e seen ]; do sleep 0.1; done; }
 for signal in HUP INT QUIT TERM; do
     if [ "$2" != obedient ]; then trap '' $signal; else trap "echo $name $signal >>signals; linger; exit 42" $signal; fi
 done
@@ -20,7 +20,7 @@ echo $$ >pid-$name.new
 mv pid-$name.new pid-$name
 while :; do
     if [ $name = command ] && [ -e go ]; then exit 7; fi
-    sleep 0.02
+    sleep 0.1
 done
 "#;
 

@@ -12,7 +12,7 @@ use crate::support::{Running, Scene, eventually};
 const GRACEFUL: &str = "
     trap 'touch aborted; exit 0' TERM
     echo >>ran
-    until [ -e go ]; do sleep 0.02; done";
+    until [ -e go ]; do sleep 0.1; done";
 
 /// The time until the lock's key expires on the only node.
 fn time_left(scene: &Scene) -> Duration {

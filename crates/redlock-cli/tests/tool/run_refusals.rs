@@ -71,7 +71,7 @@ fn a_nested_run_of_the_same_key_is_refused_as_a_deadlock() {
 #[test]
 fn a_process_that_outlives_its_run_may_lock_the_same_key() {
     let scene = Scene::new(3);
-    let left = "until [ -e go ]; do sleep 0.02; done; redlock run k -- touch ran";
+    let left = "until [ -e go ]; do sleep 0.1; done; redlock run k -- touch ran";
     scene
         .script("run --leave-running k", &format!("({left}) >left 2>&1 &"))
         .finish()

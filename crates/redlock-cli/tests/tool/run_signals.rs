@@ -7,8 +7,8 @@ use crate::support::{Scene, eventually};
 /// A main process that lets its worker finish after a signal. The worker ends when `go` exists.
 const MAIN: &str = "
     trap 'touch signalled' HUP TERM
-    sh -c 'touch ready; until [ -e go ]; do sleep 0.02; done; touch done' &
-    until [ -e go ]; do sleep 0.02; done
+    sh -c 'touch ready; until [ -e go ]; do sleep 0.1; done; touch done' &
+    until [ -e go ]; do sleep 0.1; done
     wait";
 
 /// The bug: the worker got the signal as well, and its task was lost.
@@ -29,7 +29,7 @@ fn a_signal_reaches_the_command_and_not_its_workers() {
 
 const BACKUP: &str = "
     trap 'stop=1' TERM
-    (echo first; until [ -e go ]; do sleep 0.02; done; echo last) | cat >dump.new
+    (echo first; until [ -e go ]; do sleep 0.1; done; echo last) | cat >dump.new
     mv dump.new dump";
 
 /// The bug: the pipeline got the signal too, so the script published half a dump and exited with 0.
@@ -51,7 +51,7 @@ const LOGGING: &str = "
     exec > >(tee log) 2>&1
     trap 'sleep 0.1; echo cleaning up; touch cleaned; exit' TERM
     echo ready
-    while :; do sleep 0.02; done";
+    while :; do sleep 0.1; done";
 
 /// The bug: `tee` got the signal too, so the trap died of SIGPIPE.
 #[test]

@@ -82,7 +82,7 @@ fn a_lost_lock_terminates_a_command_on_a_terminal_even_without_procfs() {
     scene.write("without-proc", WITHOUT_PROC);
     scene.write(
         "job",
-        "trap 'touch signals; exit' TERM; touch ready; while :; do sleep 0.02; done",
+        "trap 'touch signals; exit' TERM; touch ready; while :; do sleep 0.1; done",
     );
     let mut shell = with_job_control(&scene);
     shell.say("unshare --user --map-root-user --mount sh -e ./without-proc; echo $? >code\n");

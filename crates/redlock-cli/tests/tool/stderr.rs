@@ -6,7 +6,7 @@ use std::thread;
 use crate::support::{Scene, assert_like, eventually};
 
 /// Runs for longer than the lease, which therefore has to be renewed. The test reads the key meanwhile.
-const COMMAND: &str = "touch ready; until [ -e go ]; do sleep 0.02; done; exit 5";
+const COMMAND: &str = "touch ready; until [ -e go ]; do sleep 0.1; done; exit 5";
 
 /// The verbosity, and the reader of the log.
 const READERS: &[(&str, &str)] = &[
@@ -15,7 +15,7 @@ const READERS: &[(&str, &str)] = &[
     #[cfg(target_os = "linux")]
     ("-vv", "2>/dev/full"),
     // The pipe is full from the beginning.
-    ("-vv", "2>&1 | until [ -e code ]; do sleep 0.02; done"),
+    ("-vv", "2>&1 | until [ -e code ]; do sleep 0.1; done"),
 ];
 
 /// The command runs under the lock for two leases, and its exit code is kept.

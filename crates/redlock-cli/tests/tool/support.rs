@@ -173,7 +173,7 @@ impl Scene {
 
     /// Runs a command with the tool that creates the file `name`, and ends when there is a file `go`.
     pub(crate) fn holder(&self, arguments: &str, name: &str) -> Running {
-        let script = format!("touch {name}; until [ -e go ]; do sleep 0.02; done");
+        let script = format!("touch {name}; until [ -e go ]; do sleep 0.1; done");
         let holder = self.script(arguments, &script);
         self.appears(name);
         holder
