@@ -43,13 +43,14 @@ async fn locking_a_key_with_application_data_fails_and_preserves_the_data() {
     everywhere(&cluster, &ranking);
     everywhere(&cluster, &["PEXPIRE", "ranking", "600000"]);
     everywhere(&cluster, &["HSET", "hash", "a", "b"]);
-    for name in ["hash", "ranking"] {
+    let refusals = ["hash", "ranking"].map(async |name| {
+        let free = format!("beside {name}");
         let lock = redlock.rwlock(name).unwrap();
         let soon = Duration::from_secs(2);
         for refused in [
             lock.try_read().await,
             lock.try_write().await.map(Into::into),
-            redlock.multi([name, "other"]).unwrap().try_lock().await,
+            redlock.multi([name, &free]).unwrap().try_lock().await,
             redlock.lock(name).max_wait(soon).await,
             redlock.lock_shared(name).max_wait(soon).await,
         ] {
@@ -58,7 +59,8 @@ async fn locking_a_key_with_application_data_fails_and_preserves_the_data() {
         // The bug: `None`, as if the lock were held.
         assert!(redlock.try_lock(name).max_wait(soon / 4).await.is_err());
         assert!(redlock.inspect(name).await.unwrap().is_other_data());
-    }
+    });
+    futures::future::join_all(refusals).await;
     for node in 0..3 {
         let members = cluster.command(node, &["ZCARD", "ranking"]).unwrap();
         assert_eq!(members.int(), Some(2));

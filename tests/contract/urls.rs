@@ -18,6 +18,8 @@ async fn clients_on_a_unix_socket_and_on_tcp_exclude_each_other() {
     let cluster = cluster.directive("unixsocket", &socket).start().unwrap();
     set_user(&cluster, &[]);
     let local = client_of([format!("unix://{socket}?db=2&user=locks&pass=secret")]).await;
+    // The cluster has declared only database 0 as new.
+    local.dangerous_declare_new().await[0].result().unwrap();
     let remote = client_of([cluster.url(0).replace("redis:", "valkey:") + "/2"]).await;
     let guard = local.lock(KEY).await.unwrap();
     let denied = try_lock(&remote, KEY).await;

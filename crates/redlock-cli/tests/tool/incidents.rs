@@ -347,9 +347,12 @@ fn a_paused_leader_is_replaced_and_doctor_reports_healthy_nodes() {
 /// The bug: "a backup was loaded", and no mention of the new master.
 #[test]
 fn a_sentinel_failover_is_diagnosed() {
-    let scene = Scene::new(4);
+    let servers = LocalCluster::builder().nodes(4);
+    let scene = Scene::of(servers.directive("repl-diskless-sync-delay", 0));
     let [master, replica] = [2, 3].map(|node| scene.cluster.port(node));
     scene.redis(3, &format!("REPLICAOF 127.0.0.1 {master}"));
+    // Sentinels look for replicas when they start, and then only every ten seconds.
+    scene.informs(3, "master_link_status:up");
     let directory = tempfile::tempdir().unwrap();
     let sentinels = LocalCluster::builder()
         .server(server(&directory, "", "--sentinel"))
