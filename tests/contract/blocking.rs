@@ -9,13 +9,17 @@ use redlock_quorum::{ExtendError, LockError, Released, RunError, SettingsError};
 use tokio::runtime::Runtime;
 
 use crate::keep_alive::KEY;
-use crate::support::{LONG, client, everywhere, no_keys, servers};
+use crate::support::{LONG, builder, client, everywhere, no_keys, servers};
 
 #[test]
 fn threads_lock_without_a_runtime() {
     let cluster = servers(3);
-    let redlock = Redlock::connect(cluster.urls()).unwrap();
-    redlock.ready(LONG).unwrap();
+    let with_defaults = Redlock::connect(cluster.urls()).unwrap();
+    with_defaults.ready(LONG).unwrap();
+    let redlock = builder(&cluster)
+        .keep_alive(true)
+        .connect_blocking()
+        .unwrap();
     let mutex = redlock.mutex(KEY).unwrap().max_wait(LONG);
     let guard = mutex.lock().unwrap();
     assert!(guard.is_valid());

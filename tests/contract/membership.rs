@@ -10,8 +10,7 @@ use redlock_quorum::{ChangeProgress, LeaderState, LockError, LockState, NodeFail
 
 use crate::stress::{has_begun, see};
 use crate::support::{
-    NODE_TIMEOUT, SLACK, builder, default_builder, eventually, give_back, leases_of, origin,
-    servers, try_lock,
+    SLACK, builder, default_builder, eventually, give_back, leases_of, origin, servers, try_lock,
 };
 use crate::waiting::{queued, waits};
 
@@ -79,9 +78,6 @@ async fn a_monitoring_client_does_not_record_its_node_list_on_the_nodes() {
     let alone = urls.iter().map(|url| default_builder().nodes([url]));
     let change = default_builder().nodes(&urls[..3]).next_nodes(&urls[2..]);
     for builder in alone.chain([change]) {
-        let builder = builder
-            .node_timeout(NODE_TIMEOUT)
-            .connect_timeout(NODE_TIMEOUT);
         let monitor = builder.only_looks().connect().await.unwrap();
         let surveys = monitor.survey().await;
         for node in surveys.iter().map(redlock_quorum::NodeSurvey::status) {

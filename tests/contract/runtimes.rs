@@ -305,7 +305,7 @@ fn a_guard_that_outlives_its_runtime_reports_the_loss_and_keeps_others_out() {
         let guard = hold(&home, &redlock, name);
         drop(home);
         assert!(matches!(guard.check(), Err(Loss::RuntimeEnded { .. })));
-        let waiting = other.try_lock(name).max_wait(Duration::from_secs(1));
+        let waiting = other.try_lock(name).max_wait(NODE_TIMEOUT / 2);
         assert!(guest.block_on(waiting).unwrap().is_none());
     }
 }

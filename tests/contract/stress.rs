@@ -12,7 +12,7 @@ use redlock_quorum::{Guard, LockError, Redlock, Retry};
 
 use crate::lock_kinds::Lock;
 use crate::support::{
-    LONG, Random, SLACK, all_up, default_builder, eventually, give_back, no_keys, now, origin,
+    LONG, Random, SLACK, all_up, default_builder, eventually, no_keys, now, origin,
     random_from_environment, resident_bytes, servers, tasks,
 };
 
@@ -23,6 +23,8 @@ const NAMES: u64 = 3;
 const RUNS: Duration = Duration::from_secs(10);
 /// A quorum is always left, so that the run makes progress.
 const FAULTY_MAX: usize = 2;
+/// Shorter than most faults, so that calls time out and connections are abandoned.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The longest pause of a task that got no lock.
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
@@ -34,6 +36,8 @@ async fn random_faults_cause_no_violation_or_leak() {
     for _ in 0..CLIENTS {
         let redlock = default_builder()
             .nodes(cluster.urls())
+            .node_timeout(SHORT_TIMEOUT)
+            .connect_timeout(SHORT_TIMEOUT * 4)
             .ttl(LONG)
             .max_ttl(LONG * 2);
         clients.push(redlock.connect().await.unwrap());
@@ -79,8 +83,9 @@ async fn random_faults_cause_no_violation_or_leak() {
         all_up(redlock).await;
     }
     for name in 0..NAMES {
-        give_back(clients[0].lock(format!("job-{name}")).await.unwrap()).await;
+        drop(clients[0].lock(format!("job-{name}")).await.unwrap());
     }
+    no_keys(&cluster).await;
     eventually(SLACK, "no task is left behind", || tasks() <= tasks_at_rest).await;
     let megabytes = resident_bytes() / 1024 / 1024;
     assert!(megabytes < 500, "{megabytes} MB");

@@ -58,9 +58,12 @@ pub(crate) fn is_kvrocks() -> bool {
     name.as_encoded_bytes().starts_with(b"kvrocks")
 }
 
-/// The default settings, except for the one without which Kvrocks has no vote.
+/// The default settings, except for the timeouts, and the one without which Kvrocks has no vote.
 pub(crate) fn default_builder() -> RedlockBuilder {
-    Redlock::builder().dangerous_allow_lost_writes(is_kvrocks())
+    Redlock::builder()
+        .node_timeout(NODE_TIMEOUT)
+        .connect_timeout(NODE_TIMEOUT)
+        .dangerous_allow_lost_writes(is_kvrocks())
 }
 
 /// A client whose locks outlive the test.
@@ -85,8 +88,6 @@ pub(crate) fn builder_of(
         .nodes(nodes)
         .ttl(LONG)
         .max_ttl(LONG * 2)
-        .node_timeout(NODE_TIMEOUT)
-        .connect_timeout(NODE_TIMEOUT)
         .keep_alive(false)
 }
 
@@ -95,8 +96,7 @@ pub(crate) fn leases_of(ttl: Duration) -> RedlockBuilder {
     default_builder()
         .ttl(ttl)
         .max_ttl(ttl)
-        .node_timeout(ttl * 3 / 4)
-        .connect_timeout(NODE_TIMEOUT)
+        .node_timeout(NODE_TIMEOUT.min(ttl * 3 / 4))
         .min_validity(Duration::ZERO)
 }
 
@@ -229,6 +229,13 @@ pub(crate) fn key_set(
         let exists = ["EXISTS", key.as_ref()];
         cluster.command(node, &exists).unwrap().int() == Some(1)
     })
+}
+
+/// Waits until every connected node has replied to the client's earlier commands. A call returns on
+/// a quorum, so a fault or another client could otherwise overtake the call on the remaining nodes.
+pub(crate) async fn all_replied(redlock: &Redlock) {
+    // An inspection awaits every node, and each node replies in order.
+    redlock.inspect("any").await.unwrap();
 }
 
 /// Runs a command that the node must not refuse.

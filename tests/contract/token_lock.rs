@@ -6,8 +6,8 @@ use redlock_quorum::testing::{Data, Durability, LocalCluster};
 use redlock_quorum::{ExtendError, LockError, LockState, Redlock, ReleaseError, Released};
 
 use crate::support::{
-    LONG, NODE_TIMEOUT, SLACK, all_up, builder, client, contended, eventually, give_back, key_set,
-    no_keys, node_down, now, plant, pttl, run, servers, try_lock,
+    LONG, NODE_TIMEOUT, SLACK, all_replied, all_up, builder, client, contended, eventually,
+    give_back, key_set, no_keys, node_down, now, plant, pttl, run, servers, try_lock,
 };
 
 const KEY: &str = "import";
@@ -103,12 +103,19 @@ async fn another_client_can_extend_shorten_and_release_a_lock_with_its_token() {
     give_back(try_lock(&other, KEY).await.unwrap()).await;
 }
 
-/// A client that does not wait for nodes that hang.
+/// A client for calls that must time out. Any other call of it can fail on a busy machine.
 async fn hasty(cluster: &LocalCluster) -> Redlock {
     let builder = builder(cluster).node_timeout(Duration::from_millis(100));
     let redlock = builder.connect().await.unwrap();
     all_up(&redlock).await;
     redlock
+}
+
+/// Takes the lock on all nodes, and returns its token.
+async fn take_everywhere(redlock: &Redlock) -> String {
+    let taken = redlock.token_lock(KEY).unwrap().take("me", LONG).await;
+    all_replied(redlock).await;
+    taken.unwrap().token
 }
 
 /// One node lacks the key, another one is silent. The bug: the lock counted as lost, and stayed taken.
@@ -117,8 +124,7 @@ async fn extend_reports_no_quorum_if_a_silent_node_may_still_have_the_deciding_k
     let cluster = servers(3);
     let redlock = hasty(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
-    let token = lock.take("step 1", LONG).await.unwrap().token;
-    key_set(&cluster, 1, KEY).await;
+    let token = take_everywhere(&client(&cluster).await).await;
     run(&cluster, 1, &["DEL", KEY]);
     cluster.pause(2).unwrap();
     let extended = lock.extend(&token, LONG).await;
@@ -134,9 +140,9 @@ async fn extend_reports_no_quorum_if_a_silent_node_may_still_have_the_deciding_k
 #[tokio::test]
 async fn extend_reports_a_loss_if_a_majority_lacks_the_key_while_a_node_is_down() {
     let cluster = servers(3);
-    let redlock = hasty(&cluster).await;
+    let redlock = client(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
-    let token = lock.take("step 1", LONG).await.unwrap().token;
+    let token = take_everywhere(&redlock).await;
     cluster.kill(2).unwrap();
     node_down(&redlock, 2).await;
     for node in 0..2 {
@@ -161,25 +167,37 @@ async fn take_retries_and_reports_no_quorum_when_minority_keys_split_the_vote() 
     run(&cluster, 1, &["SET", KEY, "another"]);
     let error = lock.take("me", LONG).await.unwrap_err();
     assert!(matches!(error, LockError::NoQuorum { .. }), "{error}");
-    let taking = async { lock.take("me", LONG).await };
-    let removing = async { cluster.command(1, &["DEL", KEY]).unwrap() };
+    redlock.shutdown().await;
+
+    let redlock = client(&cluster).await;
+    let lock = redlock.token_lock(KEY).unwrap();
+    let taking = lock.take("me", LONG);
+    let removing = async {
+        eventually(SLACK, "an attempt has failed", || {
+            redlock.stats().attempts.contended > 0
+        })
+        .await;
+        run(&cluster, 1, &["DEL", KEY]);
+    };
     assert!(tokio::join!(taking, removing).0.is_ok(), "it tries again");
 }
 
 #[tokio::test]
 async fn the_holder_is_unknown_and_release_fails_if_a_majority_does_not_reply() {
     let cluster = servers(5);
-    let redlock = hasty(&cluster).await;
+    let hasty = hasty(&cluster).await;
+    let redlock = client(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
-    let taken = lock.take("me", LONG).await.unwrap();
+    let token = take_everywhere(&redlock).await;
     for node in [0, 1] {
         cluster.kill(node).unwrap();
     }
     assert!(matches!(lock.holder().await, LockState::Held(_)));
     cluster.pause(2).unwrap();
+    let lock = hasty.token_lock(KEY).unwrap();
     assert_eq!(lock.holder().await, LockState::Unknown);
     assert!(
-        lock.release(&taken.token).await.is_err(),
+        lock.release(&token).await.is_err(),
         "two of five have answered"
     );
     cluster.resume(2).unwrap();
@@ -235,10 +253,7 @@ async fn a_release_by_value_is_retried_on_nodes_that_were_down() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let lock = redlock.token_lock(KEY).unwrap();
-    lock.take("me", LONG).await.unwrap();
-    for node in 0..3 {
-        key_set(&cluster, node, KEY).await;
-    }
+    take_everywhere(&redlock).await;
     for node in [1, 2] {
         cluster.kill(node).unwrap();
         node_down(&redlock, node).await;

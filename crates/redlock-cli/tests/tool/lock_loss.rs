@@ -46,8 +46,8 @@ fn a_key_deleted_just_before_the_command_exits_is_reported_as_a_lost_lock() {
 /// The bug: this loss was indistinguishable from the loss of a quorum.
 #[test]
 fn a_run_that_exceeds_max_hold_exits_with_74_and_names_the_limit() {
-    let text = "redlock: the lock on \"k\" reached its max_hold of 300ms…";
+    let text = "redlock: the lock on \"k\" reached its max_hold of 3s…";
     Scene::new(3)
-        .run("run --set=max_hold=300ms k -- sleep 60")
+        .run("run --set=max_hold=3s k -- sleep 60")
         .tells(74, text);
 }

@@ -54,7 +54,7 @@ pub(crate) const LINES: &[(i32, &str)] = &[
         "redlock run --ttl 5s lost -- sh -c 'redlock break -y lost; exec sleep 60'",
     ),
     (75, "redlock run --no-wait taken -- true"),
-    (75, "redlock run --wait 1s taken -- true"),
+    (75, "redlock run --wait 3s taken -- true"),
     (
         9,
         "redlock run --no-wait --conflict-exit-code 9 taken -- true",

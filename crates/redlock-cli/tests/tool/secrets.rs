@@ -134,7 +134,8 @@ fn no_secret_is_logged_when_authentication_succeeds_or_fails() {
             files.key
         );
         // A debug build needs a while for the TLS handshakes of the probes.
-        let arguments = "-vv run --set connect_timeout=5s --no-wait job -- true";
+        let arguments =
+            "-vv run --set connect_timeout=5s --set node_timeout=3s --no-wait job -- true";
         let text = run(directory.path(), &settings, &key, arguments, code);
         assert!(text.contains(expected_log), "{text}");
     }
