@@ -9,8 +9,8 @@ use tracing::{Event, Metadata, Subscriber, span};
 
 use crate::keep_alive::{KEY, TTL, hold, renewing_client};
 use crate::support::{
-    SLACK, eventually, give_back, info, lost, no_keys, node_down, on_one_thread, own_process, run,
-    servers, value,
+    SLACK, all_replied, eventually, give_back, info, lost, no_keys, node_down, on_one_thread,
+    own_process, run, servers, value,
 };
 
 /// Longer than a lease that nobody renews.
@@ -31,6 +31,7 @@ async fn all_kinds_of_locks_outlast_synchronous_work_on_the_only_thread() {
         permit,
         leadership.unwrap().into(),
     ];
+    all_replied(&redlock).await;
     cluster.pause(0).unwrap();
     cluster.kill(1).unwrap();
     cluster.restart(1, Data::Lost).unwrap();
@@ -187,6 +188,7 @@ fn a_lock_outlasts_work_that_blocks_the_logger() {
         let redlock = renewing_client(&cluster).await;
         let guard = hold(&redlock).await;
         let broken = redlock.lock("broken").await.unwrap();
+        all_replied(&redlock).await;
         for node in 0..5 {
             run(&cluster, node, &["DEL", "broken"]);
         }

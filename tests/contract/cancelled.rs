@@ -7,7 +7,7 @@ use redlock_quorum::testing::{Clients, Link, Linked, LocalCluster};
 use redlock_quorum::{Guard, LockError, Redlock};
 
 use crate::support::{
-    LONG, SLACK, all_up, builder, client, client_of, eventually, give_back, now,
+    LONG, SLACK, all_replied, all_up, builder, client, client_of, eventually, give_back, now,
     random_from_environment, servers,
 };
 use crate::waiting::{
@@ -28,6 +28,7 @@ fn rounds() -> u32 {
 /// queue, and leaves it after a delay of its own.
 async fn hold(cluster: &LocalCluster, redlock: &Redlock) -> Guard {
     let guard = redlock.lock(KEY).max_wait(LONG).await.unwrap();
+    all_replied(redlock).await;
     eventually(SLACK, "the holder has left the queue", || {
         queue_nodes(cluster).is_empty()
     })

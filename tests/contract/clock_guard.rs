@@ -6,7 +6,7 @@ use redlock_quorum::testing::{Clients, ClockStep, Link, Linked, LocalCluster, Re
 use redlock_quorum::{Guard, QuarantineCause, Redlock, RedlockBuilder};
 
 use crate::support::{
-    SLACK, all_up, eventually, key_set, now, plant, quarantine, run, try_lock, value,
+    SLACK, all_replied, all_up, eventually, key_set, now, plant, quarantine, run, try_lock, value,
 };
 
 const KEY: &str = "job";
@@ -160,6 +160,7 @@ async fn a_jump_of_all_clocks_invalidates_the_lease_before_another_client_acquir
         down.into_iter()
             .for_each(|node| cluster.kill(node).unwrap());
         let guard = first.lock(KEY).await.unwrap();
+        all_replied(&first).await;
         assert!(!gets_the_lock(&second).await);
         std::thread::scope(|scope| {
             for node in (0..3).filter(|node| Some(*node) != down) {
@@ -218,6 +219,7 @@ async fn a_clock_jump_during_a_holders_partition_allows_no_second_holder() {
         plant(cluster, node, KEY);
     }
     let guard = first.lock(KEY).await.unwrap();
+    all_replied(&first).await;
     (0..5).for_each(|node| linked.set_link(Clients::One(0), node, Link::Cut));
     for node in [3, 4] {
         run(cluster, node, &["DEL", KEY]);
@@ -273,6 +275,7 @@ async fn a_client_that_allows_more_drift_waits_for_the_leases_of_one_that_allows
     // On the first two nodes only.
     plant(cluster, 2, KEY);
     let guard = strict.lock(KEY).await.unwrap();
+    all_replied(&strict).await;
     run(cluster, 2, &["DEL", KEY]);
     std::thread::scope(|scope| {
         for node in [0, 1] {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use redlock_quorum::{ExtendError, Guard, LockError, Loss, Released, Retry};
 
 use crate::support::{
-    FOREIGN, LONG, Random, SLACK, calls, contended, deadline, eventually, failures, give_back,
-    key_set, lost, no_keys, no_quorum, now, plant, pttl, run, value,
+    FOREIGN, LONG, Random, SLACK, all_replied, calls, contended, deadline, eventually, failures,
+    give_back, key_set, lost, no_keys, no_quorum, now, plant, pttl, run, value,
 };
 use crate::topology::{World, cases};
 
@@ -169,6 +169,7 @@ async fn a_deleted_key_is_restored_and_overwritten_keys_are_reported_as_a_loss(w
     // Longer than a pause of the machine between two renewals.
     let ttl = Duration::from_secs(6);
     let guard = world.of(&redlock, "job").ttl(ttl).lock().await.unwrap();
+    all_replied(&redlock).await;
     let key = world.key("job");
     run(&world.cluster, 0, &["DEL", &key]);
     eventually(SLACK, "it is back", || {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use redlock_quorum::ExtendError;
 
 use crate::faults::held_everywhere;
-use crate::support::{LONG, builder, client, failed, give_back, no_keys, now, run, servers, value};
+use crate::support::{
+    LONG, all_replied, builder, client, failed, give_back, no_keys, now, run, servers, value,
+};
 
 const KEY: &str = "job";
 
@@ -79,6 +81,7 @@ async fn a_late_extension_reply_lets_its_node_count_in_the_next_extension() {
     let redlock = client(&cluster).await;
     let ttl = Duration::from_secs(8);
     let guard = redlock.lock(KEY).ttl(ttl).await.unwrap();
+    all_replied(&redlock).await;
     tokio::time::sleep(ttl / 2).await;
     cluster.pause(2).unwrap();
     guard.extend(ttl).await.unwrap();

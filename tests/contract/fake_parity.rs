@@ -8,7 +8,9 @@ use redlock_quorum::testing::{InProcessCluster, LocalCluster};
 use redlock_quorum::{LeaderState, LockError, LockState, Redlock};
 
 use crate::holders::named;
-use crate::support::{LONG, SLACK, builder, builder_of, eventually, give_back, servers, try_lock};
+use crate::support::{
+    LONG, SLACK, all_replied, builder, builder_of, eventually, give_back, servers, try_lock,
+};
 
 enum Nodes {
     Real(Box<LocalCluster>),
@@ -292,8 +294,7 @@ async fn locks_are_listed_by_prefix(nodes: Nodes) {
     for name in ["invoice:[1]", "invoice:2", "report"] {
         held.push(first.lock(name).await.unwrap());
     }
-    // Every node replies to this after the lock commands.
-    first.inspect("report").await.unwrap();
+    all_replied(&first).await;
     for (beginning, expected) in [
         ("invoice:", &["invoice:2", "invoice:[1]"][..]),
         ("invoice:[", &["invoice:[1]"]),

@@ -7,8 +7,8 @@ use redlock_quorum::{Guard, LeaderState, LockError, LockState};
 use tokio::time::timeout;
 
 use crate::support::{
-    LONG, SLACK, builder, builder_of, client, eventually, everywhere, leases_of, run, runtime,
-    servers, try_lock,
+    LONG, SLACK, all_replied, builder, builder_of, client, eventually, everywhere, leases_of, run,
+    runtime, servers, try_lock,
 };
 use crate::waiting::waits;
 
@@ -76,6 +76,7 @@ async fn contention_errors_recognize_the_clients_own_read_lock_and_leadership() 
     let _reader = redlock.lock_shared("index").await.unwrap();
     let election = redlock.election("led").unwrap().value("alpha");
     let _leader = election.campaign().await.unwrap();
+    all_replied(&redlock).await;
     let ours = ("alpha".to_owned(), true);
     for name in ["index", "led"] {
         let several = redlock.multi([name, "other"]).unwrap();
@@ -141,8 +142,7 @@ async fn holder_and_leader_queries_await_a_slow_node_only_if_its_reply_decides()
     let redlock = patient.node_timeout(SLACK).connect().await.unwrap();
     let [led, vacant] = ["led", "vacant"].map(|name| redlock.election(name).unwrap());
     let leadership = led.campaign().await.unwrap();
-    // Awaits every node, so that all have the key.
-    redlock.inspect("led").await.unwrap();
+    all_replied(&redlock).await;
     cluster.pause(2).unwrap();
     let asking = async {
         assert!(matches!(led.leader().await, LeaderState::Leads(_)));

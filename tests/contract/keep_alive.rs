@@ -9,8 +9,8 @@ use redlock_quorum::{
 use tokio::time::timeout;
 
 use crate::support::{
-    LONG, SLACK, builder_of, eventually, everywhere, failed, give_back, key_set, lost, no_keys,
-    now, run, servers, tasks, value,
+    LONG, SLACK, all_replied, builder_of, eventually, everywhere, failed, give_back, key_set, lost,
+    no_keys, now, run, servers, tasks, value,
 };
 
 pub(crate) const KEY: &str = "job";
@@ -30,8 +30,11 @@ pub(crate) async fn renewing_client_of(
     builder.keep_alive(true).connect().await.unwrap()
 }
 
+/// Acquires the lock on all connected nodes.
 pub(crate) async fn hold(redlock: &Redlock) -> Guard {
-    redlock.lock(KEY).await.unwrap()
+    let guard = redlock.lock(KEY).await.unwrap();
+    all_replied(redlock).await;
+    guard
 }
 
 /// Checks that the lease is held for longer than a TTL, so that it must have been renewed.

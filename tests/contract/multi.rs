@@ -6,8 +6,8 @@ use redlock_quorum::testing::InProcessCluster;
 use redlock_quorum::{ExtendError, LockError};
 
 use crate::support::{
-    FOREIGN, LONG, SLACK, builder, calls, client, contended, eventually, give_back, key_set, plant,
-    pttl, run, servers, try_lock, value,
+    FOREIGN, LONG, SLACK, all_replied, builder, calls, client, contended, eventually, give_back,
+    key_set, plant, pttl, run, servers, try_lock, value,
 };
 use crate::waiting::{ends_empty, queued, waits};
 
@@ -67,6 +67,7 @@ async fn a_deleted_key_is_restored_without_shortening_the_ttl_of_the_other_key()
     let ttl = Duration::from_secs(6);
     let guard = redlock.lock_all(["a", "b"]).ttl(ttl).await.unwrap();
     guard.extend(LONG).await.unwrap();
+    all_replied(&redlock).await;
     run(&cluster, 0, &["DEL", "a"]);
     eventually(SLACK, "it is back", || {
         value(&cluster, 0, "a").as_deref() == Some(guard.token())
@@ -85,6 +86,7 @@ async fn a_contention_error_names_only_the_resource_that_is_held() {
     let holder = client(&cluster).await;
     let other = client(&cluster).await;
     let held = try_lock(&holder, "b").await.unwrap();
+    all_replied(&holder).await;
     let waiter = client(&cluster).await;
     let waiting = waits(waiter.lock("b").max_wait(LONG));
     queued(&cluster, "b", 1).await;
@@ -109,9 +111,12 @@ async fn a_waiter_holds_no_name_while_another_is_taken() {
     let other = client(&cluster).await;
     let c = other.lock("c").await.unwrap();
     let b = other.lock("b").await.unwrap();
+    all_replied(&other).await;
     let waiting = waits(redlock.lock_all(["a", "b", "c"]).max_wait(LONG));
     queued(&cluster, "b", 1).await;
-    let a = try_lock(&other, "a").await.unwrap();
+    // The waiter may still be rolling back its attempt.
+    let a = other.lock("a").await.unwrap();
+    all_replied(&other).await;
     give_back(b).await;
     // `a` and `c` are taken now.
     queued(&cluster, "a", 1).await;

@@ -9,8 +9,8 @@ use redlock_quorum::{Fencing, RedlockBuilder, Retry};
 
 use crate::rate_limits::Lines;
 use crate::support::{
-    LONG, NODE_TIMEOUT, SLACK, as_user, builder, client, eventually, give_back, key_set, no_keys,
-    node_down, node_up, now, servers, set_user,
+    LONG, NODE_TIMEOUT, SLACK, all_replied, as_user, builder, client, eventually, give_back,
+    key_set, no_keys, node_down, node_up, now, servers, set_user,
 };
 use crate::waiting::{
     KEY, WAITER_POLL, contend, ends_empty, is_called, queue_nodes, queued, waits, waits_for_call,
@@ -66,6 +66,7 @@ async fn a_queue_moves_off_a_dead_node_and_back_when_the_node_recovers() {
     let holder = client(&cluster).await;
     let redlock = client(&cluster).await;
     let guard = holder.lock(KEY).await.unwrap();
+    all_replied(&holder).await;
     let waiting = waits_for_call(&redlock, KEY);
     let node = queued(&cluster, KEY, 1).await;
     cluster.kill(node).unwrap();

@@ -9,8 +9,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::support::{
-    LONG, SLACK, as_user, builder, client, contended, deadline, eventually, give_back, key_set,
-    now, pttl, run, servers, set_user,
+    LONG, SLACK, all_replied, as_user, builder, client, contended, deadline, eventually, give_back,
+    key_set, now, pttl, run, servers, set_user,
 };
 use crate::topology::Topology;
 use crate::waiting::{by_notification, ends_empty};
@@ -38,6 +38,7 @@ async fn a_cancelled_waiting_writer_removes_only_its_own_write_intent() {
     let redlock = client(&cluster).await;
     let other = client(&cluster).await;
     let reader = redlock.lock_shared("job").await.unwrap();
+    all_replied(&redlock).await;
     let first = writes(&redlock);
     let second = writes(&other);
     let waiting = async |writers| {

@@ -8,8 +8,9 @@ use redlock_quorum::{Fencing, NodeFailure, NodeOptions};
 
 use crate::lock_kinds::each_kind_works;
 use crate::support::{
-    LONG, SLACK, builder, builder_of, client, contended, eventually, everywhere, failures,
-    give_back, is_kvrocks, key_set, no_keys, no_quorum, node_up, plant, run, servers, try_lock,
+    LONG, SLACK, all_replied, builder, builder_of, client, contended, eventually, everywhere,
+    failures, give_back, is_kvrocks, key_set, no_keys, no_quorum, node_up, plant, run, servers,
+    try_lock,
 };
 use crate::waiting::{queued, waits};
 
@@ -127,8 +128,7 @@ async fn any_two_servers_of_a_mixed_quorum_grant_and_keep_a_lock() {
         let guard = redlock.lock(KEY).await.unwrap();
         assert!(guard.fence() > token);
         token = guard.fence();
-        // Each node answers this after the attempt.
-        redlock.inspect(KEY).await.unwrap();
+        all_replied(&redlock).await;
         run(&nodes[denying], 0, &["DEL", KEY]);
         contended(try_lock(&other, KEY).await);
         give_back(guard).await;

@@ -9,9 +9,9 @@ use redlock_quorum::{
 };
 
 use crate::support::{
-    LONG, SLACK, as_user, builder_of, calls, client, client_of, contended, eventually, everywhere,
-    failures, give_back, no_keys, no_quorum, node_up, quarantine, run, servers, set_user, try_lock,
-    value,
+    LONG, SLACK, all_replied, as_user, builder_of, calls, client, client_of, contended, eventually,
+    everywhere, failures, give_back, no_keys, no_quorum, node_up, quarantine, run, servers,
+    set_user, try_lock, value,
 };
 
 pub(crate) const KEY: &str = "job";
@@ -101,8 +101,7 @@ async fn a_missing_acl_permission_is_reported_at_connect_or_on_first_use() {
         let first = redlock.lock(name).await.unwrap();
         first.extend(LONG * 2).await.unwrap();
         first.release().await.unwrap();
-        // Awaits every node, so that none gets the rule before these calls.
-        redlock.inspect(name).await.unwrap();
+        all_replied(&redlock).await;
         set_user(&cluster, &[rule]);
         let guard = redlock.lock(name).ttl(ttl).await.unwrap();
         let error = guard.extend(LONG).await.unwrap_err();

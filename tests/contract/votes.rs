@@ -10,8 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::rate_limits::kill_connections;
 use crate::support::{
-    LONG, SLACK, calls, eventually, leases_of, node_down, node_up, now, run, servers, set_user,
-    try_lock,
+    LONG, SLACK, all_replied, calls, eventually, leases_of, node_down, node_up, now, run, servers,
+    set_user, try_lock,
 };
 
 const KEY: &str = "job";
@@ -78,6 +78,7 @@ async fn locks_are_kept_while_the_memory_of_all_nodes_is_full() {
     let limit = |bytes| {
         (0..3).for_each(|node| run(&cluster, node, &["CONFIG", "SET", "maxmemory", bytes]));
     };
+    all_replied(&redlock).await;
     limit("1");
     left.leave(LONG).await.unwrap();
     tokio::time::sleep(TTL * 4).await;
@@ -198,6 +199,7 @@ async fn a_key_restored_on_a_server_that_others_do_not_use_allows_no_second_hold
     let others = leases_of(TTL).nodes(&cluster.urls()[..3]);
     let others = others.connect().await.unwrap();
     let guard = first.lock(KEY).await.unwrap();
+    all_replied(&first).await;
     moving.lead_to(&[cluster.port(3)]);
     kill_connections(&cluster, 0);
     let is_restored = || !matches!(cluster.command(3, &["GET", KEY]).unwrap(), Reply::Nil);
