@@ -222,7 +222,7 @@ async fn leader_is_unknown_after_a_majority_of_nodes_lose_their_data() {
     let leader = client(&cluster).await;
     let asks = client(&cluster).await;
     // The lease is not renewed, so the keys stay away.
-    let leadership = election(&leader).ttl(TTL).campaign().await.unwrap();
+    let leadership = election(&leader).campaign().await.unwrap();
     for node in [0, 1] {
         cluster.restart(node, Data::Lost).unwrap();
     }
@@ -231,10 +231,8 @@ async fn leader_is_unknown_after_a_majority_of_nodes_lose_their_data() {
     })
     .await;
     let state = election(&asks).leader().await;
-    assert!(
-        state == LeaderState::Unknown || !leadership.is_valid(),
-        "{state:?}"
-    );
+    assert!(leadership.is_valid());
+    assert_eq!(state, LeaderState::Unknown);
 }
 
 /// The bug: a candidate gave up when its retry strategy did, and `lead` with it.

@@ -15,7 +15,7 @@ fn candidate(scene: &Scene, name: &str) -> Running {
         "run=1; while [ -e {name}-$run ]; do run=$((run + 1)); done; echo $REDLOCK_FENCING_TOKEN >{name}.new; \
          mv {name}.new {name}-$run; until [ -e go ]; do sleep 0.1; done; exit 7"
     );
-    scene.script(&format!("elect --ttl 5s --value {name} job"), &script)
+    scene.script(&format!("elect --value {name} job"), &script)
 }
 
 fn term(scene: &Scene, file: &str) -> u64 {
@@ -75,7 +75,7 @@ fn sigterm_or_sigint_after_lost_leadership_exits_without_rerunning_the_command()
         while :; do sleep 0.1; done";
     for signal in [Signal::TERM, Signal::INT] {
         let scene = Scene::new(3);
-        let leads = scene.script("elect --ttl=5s --kill-after=1m job", drains);
+        let leads = scene.script("elect --kill-after=1m job", drains);
         scene.appears("ran");
         scene.delete("job", &[0, 1, 2]);
         scene.appears("drains");
@@ -90,7 +90,7 @@ fn a_leader_in_a_systemd_notify_unit_exits_after_losing_leadership() {
     let scene = Scene::new(3);
     let command = "echo >>ran; exec sleep 60";
     let leads = scene.shell(&format!(
-        "export NOTIFY_SOCKET=/nowhere; exec redlock elect --ttl=5s job -- sh -c '{command}'"
+        "export NOTIFY_SOCKET=/nowhere; exec redlock elect job -- sh -c '{command}'"
     ));
     scene.appears("ran");
     scene.delete("job", &[0, 1, 2]);

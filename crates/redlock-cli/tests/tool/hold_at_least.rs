@@ -11,13 +11,12 @@ use crate::support::Scene;
 fn a_lock_is_kept_after_a_command_that_failed_at_once() {
     let scene = Scene::new(3);
     let failing = "run --ttl=4s --hold-at-least=8s k -- sh -c 'exit 3'";
+    let began = Instant::now();
     scene.run(failing).quietly(3);
-    let ended = Instant::now();
     scene.run("run --no-wait k -- true").ends(75);
     scene.run("run k -- true").ends(0);
-    // The lock was acquired a moment before the command started.
-    let waited = ended.elapsed();
-    assert!(waited > Duration::from_secs(4), "{waited:?}");
+    let waited = began.elapsed();
+    assert!(waited >= Duration::from_secs(8), "{waited:?}");
     scene.assert_no_keys();
 }
 

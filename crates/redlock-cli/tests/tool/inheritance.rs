@@ -121,7 +121,7 @@ fn ctrl_z_stops_and_fg_continues_the_command() {
     let scene = Scene::new(3);
     scene.write("reads", READS);
     let mut shell = with_job_control(&scene);
-    shell.say("redlock run --ttl 10s k -- sh ./reads; echo stopped >code\n");
+    shell.say("redlock run --ttl 20s k -- sh ./reads; echo stopped >code\n");
     scene.appears("ready");
     let command = scene.read("pid").trim().parse().unwrap();
     let state = || stat(command).unwrap().remove(0);

@@ -24,7 +24,7 @@ fn the_command_is_terminated_when_three_of_five_nodes_die_or_hang() {
 fn a_command_that_ignores_sigterm_is_killed_after_five_seconds() {
     let scene = Scene::new(3);
     let deaf = "trap '' TERM; touch ready; while :; do sleep 0.1; done";
-    let tool = scene.script("run --ttl 4s k", deaf);
+    let tool = scene.script("run k", deaf);
     scene.appears("ready");
     let deleted = Instant::now();
     scene.delete("k", &[0, 1, 2]);

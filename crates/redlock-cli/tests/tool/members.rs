@@ -129,7 +129,7 @@ fn members_names_the_client_processes_that_use_another_node_list() {
 #[test]
 fn stage_is_steady_only_while_a_quorum_votes() {
     let scene = Scene::new(3);
-    let list = lists(&scene, [0, 1, 2], &[]);
+    let list = scene.nodes(&[0, 1, 2]);
     job(&scene, &list);
     scene.kill(&[2]);
     stage(&scene, &list, 0, "steady");

@@ -25,11 +25,11 @@ pub(crate) const LINES: &[(i32, &str)] = &[
     (0, "redlock run --slots 2 exports -- true"),
     (
         0,
-        "redlock run --ttl 5s --max-ttl 20s --wait 1m30s --kill-after 1s --hold-at-least 10ms job -- true",
+        "redlock run --ttl 20s --max-ttl 20s --wait 1m30s --kill-after 1s --hold-at-least 10ms job -- true",
     ),
     (
         0,
-        "redlock run --leave-running --allow-other-lists --config redlock.toml --set ttl=5s job -- true",
+        "redlock run --leave-running --allow-other-lists --config redlock.toml --set ttl=20s job -- true",
     ),
     (
         0,
@@ -45,7 +45,7 @@ pub(crate) const LINES: &[(i32, &str)] = &[
     ),
     (
         0,
-        "redlock elect --ttl 5s --value 10.0.0.7:80 scheduler -- true",
+        "redlock elect --ttl 20s --value 10.0.0.7:80 scheduler -- true",
     ),
     (3, "redlock run job -- sh -c 'exit 3'"),
     (143, "redlock run job -- sh -c 'kill -TERM $$'"),

@@ -147,8 +147,13 @@ fn take([name, manners, options, act]: Way, expected: &str) -> String {
     let scene = Scene::new(3);
     scene.write("member", MEMBER);
     scene.write("command", COMMAND);
+    let ttl = if expected.contains("| expires ") {
+        "8s"
+    } else {
+        "15s"
+    };
     // Without a terminal, and with 3 s of drift between the end of the lease and the expiry of its key.
-    let run = "exec redlock run -q --ttl=8s --set=clock_drift_floor=3s";
+    let run = format!("exec redlock run -q --ttl={ttl} --set=clock_drift_floor=3s");
     let mut command = program("setsid");
     command.args([
         "sh",
