@@ -28,7 +28,7 @@ use crate::protocol::maintenance::{
     Config, History, NodeList, OPERATIONS_MAX, Operation, RESTORE_PAUSE, Step, Workload,
 };
 use crate::types::Watched;
-use crate::{ChangeProgress, Guard, NodeStatus, Redlock, RedlockBuilder};
+use crate::{ChangeProgress, Guard, NodeFailure, NodeStatus, Redlock, RedlockBuilder};
 
 /// How many histories `make test` runs.
 const SEEDS: u64 = 3;
@@ -36,6 +36,8 @@ const SEEDS: u64 = 3;
 const PROGRESS_INTERVAL: u64 = 100;
 /// How long a job may wait for a free lock. That is far less than any quarantine.
 const AT_ONCE: Duration = Duration::from_millis(500);
+/// How long the refusal of [`Step::AllowBriefRefusal`] may last: one observation interval.
+const BRIEF_REFUSAL: Duration = Duration::from_millis(2500);
 /// How long a step may wait. The manual promises about 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,6 +79,12 @@ fn simulate_random_history(seed: u64) -> Result<(), String> {
         .unwrap();
     simulate(&history, persistence, seed)
         .map_err(|reason| format!("seed {seed}, {persistence:?}: {reason}"))
+}
+
+#[test]
+fn the_brief_refusal_after_two_rollbacks_costs_no_holder_its_lock() {
+    let history = History::with_brief_refusal(Workload::ServiceAndJobs, 0);
+    simulate(&history, Persistence::Always, 0).unwrap();
 }
 
 /// The keys expire while a node is down. If the next node stops before a holder has restored its
@@ -170,6 +178,8 @@ struct Deployment {
     services: VecDeque<(Redlock, Vec<Guard>)>,
     /// The last change, unless a node of its old list has lost its data since.
     last_change: Option<Config>,
+    /// Whether the refusal of [`Step::AllowBriefRefusal`] may still occur.
+    is_refusal_allowed: bool,
 }
 
 impl Deployment {
@@ -194,6 +204,7 @@ impl Deployment {
             random,
             services: VecDeque::new(),
             last_change: None,
+            is_refusal_allowed: false,
         }
     }
 
@@ -230,9 +241,11 @@ impl Deployment {
             Step::WaitForVotes(config) => {
                 self.wait_for_all_nodes(config, votes).await?;
             }
+            Step::AllowBriefRefusal => self.is_refusal_allowed = true,
             Step::WaitForChange(config) => {
                 self.wait_for_all_nodes(config, is_down_or_done).await?;
                 self.last_change = Some(config.clone());
+                self.is_refusal_allowed = false;
             }
             Step::Settled(list) => {
                 self.partition(list);
@@ -284,6 +297,12 @@ impl Deployment {
 
     async fn run_job(&mut self, machine: usize, config: &Config) -> Result<(), String> {
         let job = self.connect(machine, config).await;
+        if self.is_refusal_allowed && config.next.is_some() && is_retired(&job) {
+            self.is_refusal_allowed = false;
+            job.ready(BRIEF_REFUSAL)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
         drop(self.acquire_free_lock(&job, TTLS[0]).await?);
         for guard in self.guards() {
             check_exclusion(&job, guard).await?;
@@ -346,6 +365,11 @@ impl Deployment {
 
 fn votes(node: &NodeStatus) -> bool {
     node.failure().is_none()
+}
+
+fn is_retired(client: &Redlock) -> bool {
+    let retired = Some(&NodeFailure::NodesGivenUp);
+    !client.has_quorum() && client.nodes().iter().any(|node| node.failure() == retired)
 }
 
 fn is_down_or_done(node: &NodeStatus) -> bool {

@@ -48,6 +48,10 @@ pub enum Step {
     RunJob(Config),
     /// Runs `redlock nodes wait`, which must succeed.
     WaitForVotes(Config),
+    /// Announces a change that can cause the brief refusal that docs/operations.md describes. Until
+    /// the change is done, nodes may once take the clients with both lists for retired ones.
+    /// Holders must keep their locks.
+    AllowBriefRefusal,
     /// Runs a client with both lists until all running nodes report the change as done.
     WaitForChange(Config),
     /// Marks the end of an operation. All nodes of this list are up, and all clients use it.
@@ -137,6 +141,18 @@ impl History {
         }
     }
 
+    /// A history whose last change causes the brief refusal. `choices` are those of that change.
+    pub fn with_brief_refusal(workload: Workload, choices: u32) -> Self {
+        let mut history = Self::new(5, workload);
+        // These choices replace server 1 with server 5, and then empty the servers 5 and 3.
+        history.append(Operation::ReplaceLiveNodes, 5);
+        history.append(Operation::RestartWithoutData, 29);
+        history.append(Operation::RollBack, 0);
+        history.append(Operation::RaiseQuorum, 0);
+        history.append(Operation::RollBack, choices);
+        history
+    }
+
     /// Appends an operation, unless the current list does not allow it without downtime. `choices`
     /// selects the affected nodes and the durations.
     pub fn append(&mut self, operation: Operation, choices: u32) {
@@ -164,9 +180,10 @@ impl History {
                 // The worst case for safety is that the servers come back.
                 self.steps.extend(dead.into_iter().map(Step::Start));
             }
-            (Operation::RollBack, Some(previous))
-                if !(self.has_rolled_back_with_new_ids && self.list.has_raised_quorum()) =>
-            {
+            (Operation::RollBack, Some(previous)) => {
+                if self.has_rolled_back_with_new_ids && self.list.has_raised_quorum() {
+                    self.steps.push(Step::AllowBriefRefusal);
+                }
                 self.has_rolled_back_with_new_ids |= self.has_new_ids;
                 self.change_to(previous, &[]);
             }

@@ -5,12 +5,12 @@
 //! - No forgotten client has a quorum that is disjoint from a quorum of the list in use. A forgotten
 //!   client has a former list or a subset of it, with any quorum, and may be of version 0.1.5.
 //!
-//! The first check has two exceptions, which the histories leave out:
+//! The first check has two exceptions:
 //!
 //! 1. A list with a raised quorum is retired, and a node of a list that is not longer then loses its
-//!    data.
+//!    data. The histories leave that out.
 //! 2. A change is rolled back after a node has lost its data, the quorum is raised, and the rollback
-//!    is reversed.
+//!    is reversed. Clients with both lists may then count as retired for one observation interval.
 //!
 //! The second check has these exceptions, in which only the rules for mistaken lists apply:
 //!
@@ -35,7 +35,7 @@ use super::released_rule;
 use crate::fixtures::{Client, Server};
 use crate::maintenance::{Config, History, NodeList, OPERATIONS_MAX, Operation, Step, Workload};
 use crate::types::{Moment, NodeId, Ttl};
-use crate::{ChangeProgress, EligibilitySettings, NodeView, Quorum, QuorumSize};
+use crate::{ChangeProgress, EligibilitySettings, MembershipRefusal, NodeView, Quorum, QuorumSize};
 
 /// How many histories `make test` runs.
 const HISTORIES: u32 = 24;
@@ -62,30 +62,14 @@ proptest! {
 /// overrides the first change only when it is done.
 #[test]
 fn reversing_a_rollback_with_new_ids_and_a_raised_quorum_refuses_clients_for_one_observation() {
-    let mut history = History::new(5, Workload::OnlyJobs);
-    // These choices replace server 1 with server 5, and then empty the servers 5 and 3.
-    history.append(Operation::ReplaceLiveNodes, 5);
-    history.append(Operation::RestartWithoutData, 29);
-    history.append(Operation::RollBack, 0);
-    history.append(Operation::RaiseQuorum, 0);
-    let mut servers = check(&history).unwrap().servers;
+    let mut history = History::with_brief_refusal(Workload::ServiceAndJobs, 0);
+    check(&history).unwrap();
 
-    let mut service = servers.connect(&Config {
-        nodes: NodeList {
-            servers: vec![0, 1, 2, 3, 4],
-            quorum: 4,
-        },
-        next: Some(NodeList::majority(vec![0, 2, 3, 4, 5])),
-    });
-    let mut refusals = Vec::new();
-    for _ in 0..40 {
-        servers.now = servers.now + OBSERVATION_INTERVAL;
-        service.observe(&mut servers);
-        refusals.extend(service.check_quorum(&servers).err());
-    }
-    assert_eq!(refusals.len(), 1, "{refusals:#?}");
-    assert!(refusals[0].contains("Retired"), "{refusals:#?}");
-    service.check_quorum(&servers).unwrap();
+    history
+        .steps
+        .retain(|step| !matches!(step, Step::AllowBriefRefusal));
+    let refusal = check(&history).unwrap_err().to_string();
+    assert!(refusal.contains("Retired"), "{refusal}");
 }
 
 /// `make test` checks the same histories for every commit, and a longer search draws new ones.
@@ -113,7 +97,7 @@ fn histories(workload: Workload) -> impl Strategy<Value = History> {
     })
 }
 
-fn check(history: &History) -> Result<Deployment, TestCaseError> {
+fn check(history: &History) -> Result<(), TestCaseError> {
     let servers = (0..history.servers).map(|id| Server::declared_new(id as u64));
     let mut deployment = Deployment {
         servers: Servers {
@@ -123,18 +107,28 @@ fn check(history: &History) -> Result<Deployment, TestCaseError> {
         },
         services: VecDeque::new(),
         forgotten: Vec::new(),
+        brief_refusal: BriefRefusal::Forbidden,
     };
     for (number, step) in history.steps.iter().enumerate() {
         let result = deployment.apply(step);
         result.map_err(|reason| TestCaseError::fail(format!("step {number}: {reason}")))?;
     }
-    Ok(deployment)
+    Ok(())
 }
 
 struct Deployment {
     servers: Servers,
     services: VecDeque<Process>,
     forgotten: Vec<Forgotten>,
+    brief_refusal: BriefRefusal,
+}
+
+/// The state of the refusal that [`Step::AllowBriefRefusal`] allows.
+#[derive(Clone, Copy)]
+enum BriefRefusal {
+    Forbidden,
+    Allowed,
+    Since(Moment),
 }
 
 #[derive(Clone)]
@@ -166,16 +160,23 @@ impl Deployment {
             Step::Pause(duration) => self.pause(*duration)?,
             Step::StartService(config) => self.services.push_back(servers.connect(config)),
             Step::StopOldestService => drop(self.services.pop_front()),
-            Step::RunJob(config) => servers.connect(config).check_quorum(servers)?,
+            Step::RunJob(config) => {
+                let job = servers.connect(config);
+                self.brief_refusal.check_quorum(&job, servers)?;
+            }
             Step::WaitForVotes(config) => self.wait_until(config, |process, now| {
                 process.voters(now) == config.servers()
             })?,
-            Step::WaitForChange(config) => self.wait_until(config, |process, _| {
-                process.views().all(|(_, view)| {
-                    let change = view.record.memberships.get(&view.announced_membership);
-                    change.is_some_and(|change| change.progress == ChangeProgress::Done)
-                })
-            })?,
+            Step::AllowBriefRefusal => self.brief_refusal = BriefRefusal::Allowed,
+            Step::WaitForChange(config) => {
+                self.wait_until(config, |process, _| {
+                    process.views().all(|(_, view)| {
+                        let change = view.record.memberships.get(&view.announced_membership);
+                        change.is_some_and(|change| change.progress == ChangeProgress::Done)
+                    })
+                })?;
+                self.brief_refusal = BriefRefusal::Forbidden;
+            }
             Step::Settled(list) => {
                 for reachable in list.quorums() {
                     let mut copy = servers.copy_with(reachable);
@@ -201,7 +202,7 @@ impl Deployment {
             servers.now = end.min(servers.now + OBSERVATION_INTERVAL);
             for service in &mut self.services {
                 service.observe(servers);
-                let result = service.check_quorum(servers);
+                let result = self.brief_refusal.check_quorum(service, servers);
                 result.map_err(|reason| format!("a service: {reason}"))?;
             }
         }
@@ -223,6 +224,31 @@ impl Deployment {
             process.observe(&mut self.servers);
         }
         Ok(())
+    }
+}
+
+impl BriefRefusal {
+    /// Checks that `process` has a quorum, or lacks it only because of this refusal.
+    fn check_quorum(&mut self, process: &Process, servers: &Servers) -> Result<(), String> {
+        let Err(failure) = process.check_quorum(servers) else {
+            return Ok(());
+        };
+        let since = match *self {
+            Self::Forbidden => return Err(failure),
+            Self::Allowed => servers.now,
+            Self::Since(since) => since,
+        };
+        *self = Self::Since(since);
+        let retiring = process
+            .views()
+            .filter(|(_, view)| view.membership_refusal() == Some(MembershipRefusal::Retired));
+        let mut voters = process.voters(servers.now);
+        voters.extend(retiring.map(|(server, _)| server));
+        let is_brief = servers.now < since + OBSERVATION_INTERVAL;
+        if is_brief && process.config.next.is_some() && process.config.is_quorum(&voters) {
+            return Ok(());
+        }
+        Err(failure)
     }
 }
 
