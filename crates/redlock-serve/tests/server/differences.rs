@@ -2,6 +2,7 @@
 //! `tests/foreign` does the same with client libraries.
 
 use std::future::pending;
+use std::time::{Duration, Instant};
 
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
@@ -144,9 +145,11 @@ const DIFFERENT: [Difference; 14] = [
 fn the_server_replies_like_redis_except_for_known_differences() {
     let one = LocalCluster::start(1).unwrap();
     let nodes = LocalCluster::start(3).unwrap();
-    let options = Options::default();
+    let mut options = Options::default();
+    options.patience = LONG;
     let builder = Redlock::builder()
         .nodes(nodes.urls())
+        .node_timeout(Duration::from_secs(5))
         .max_ttl(options.max_ttl);
     let runtime = Runtime::new().unwrap();
     let redlock = runtime.block_on(builder.connect()).unwrap();
@@ -154,19 +157,51 @@ fn the_server_replies_like_redis_except_for_known_differences() {
     let (ours, _) = start(&runtime, redlock, options, pending());
     let redis = one.port(0);
     for commands in ALIKE {
+        let began = now();
         let expected = answers(redis, commands);
-        assert_eq!(answers(ours, commands), expected, "{commands}");
-    }
-    for difference in DIFFERENT {
-        let commands = difference.commands;
-        assert_eq!(answers(redis, commands), difference.redis, "{commands}");
-        let because = difference.because;
-        assert_eq!(
-            answers(ours, commands),
-            difference.ours,
-            "{commands}: {because}"
+        let found = answers(ours, commands);
+        assert!(
+            are_alike(commands, &found, &expected, began),
+            "{commands}: {found} instead of {expected}"
         );
     }
+    for difference in DIFFERENT {
+        let Difference {
+            commands, because, ..
+        } = difference;
+        assert_eq!(answers(redis, commands), difference.redis, "{commands}");
+        let began = now();
+        let found = answers(ours, commands);
+        assert!(
+            are_alike(commands, &found, difference.ours, began),
+            "{commands}: {found} instead of {}: {because}",
+            difference.ours
+        );
+    }
+}
+
+/// Whether the replies are equal, except that a TTL may differ by the seconds since `began`.
+fn are_alike(commands: &str, found: &str, expected: &str, began: Instant) -> bool {
+    // `TTL` rounds to the nearest second.
+    let passed = (began.elapsed() + Duration::from_millis(500)).as_secs();
+    let seconds = |reply: &str| reply.strip_prefix(':')?.parse::<u64>().ok();
+    let replies = found.split('|').zip(expected.split('|'));
+    commands
+        .split('|')
+        .zip(replies)
+        .all(
+            |(command, (found, expected))| match (seconds(found), seconds(expected)) {
+                (Some(found), Some(expected)) if command.starts_with("TTL ") => {
+                    found.abs_diff(expected) <= passed
+                }
+                _ => found == expected,
+            },
+        )
+}
+
+#[expect(clippy::disallowed_methods, reason = "measures real servers")]
+fn now() -> Instant {
+    Instant::now()
 }
 
 /// A server's reply. An error is reduced to its first two words, which clients match on.

@@ -26,6 +26,10 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 
 /// Longer than anything takes on a machine that is busy.
 const LONG: Duration = Duration::from_secs(30);
+/// Longer than a stall of a busy machine, but short enough to wait for: keys outlive their locks by
+/// the node timeout, and a command in an outage takes the server's patience.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+const PATIENCE: Duration = Duration::from_secs(3);
 /// The interval for polling a condition.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -210,7 +214,9 @@ impl Scene {
     }
 
     fn connect(&self, options: &Options) -> Redlock {
-        let nodes = Redlock::builder().max_ttl(options.max_ttl);
+        let nodes = Redlock::builder()
+            .max_ttl(options.max_ttl)
+            .node_timeout(NODE_TIMEOUT);
         let connecting = self.cluster.connect_with(nodes);
         self.runtime.block_on(connecting).unwrap()
     }
@@ -243,9 +249,10 @@ impl Scene {
 fn start(
     runtime: &Runtime,
     redlock: Redlock,
-    options: Options,
+    mut options: Options,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> (u16, JoinHandle<BTreeSet<String>>) {
+    options.patience = options.patience.max(PATIENCE);
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let port = listener.local_addr().unwrap().port();
     let server = runtime.spawn(serve(redlock, listener, options, stop));
@@ -321,7 +328,7 @@ fn errors_have_the_prefixes_that_clients_expect() {
 #[test]
 fn proxy_clients_cannot_take_extend_or_delete_a_library_clients_lock() {
     let scene = Scene::new();
-    let redlock = scene.runtime.block_on(scene.cluster.connect());
+    let redlock = scene.connect(&Options::default());
     let mutex = redlock.mutex("k").unwrap();
     let guard = scene.runtime.block_on(mutex.try_lock()).unwrap();
     let (owner, _) = guard.token().rsplit_once(':').unwrap();
@@ -380,7 +387,7 @@ fn scripts_act_on_the_current_value_and_a_refused_script_changes_nothing() {
 #[test]
 fn an_expired_holder_cannot_delete_or_shorten_the_next_holders_lock() {
     let conversation = "
-        a: SET k a NX PX 1000 => +OK
+        a: SET k a NX PX 3000 => +OK
         a: GET k => a
         b: SET k b NX PX 60000 ~> +OK
         a: EXPIRE k 1 => :0
@@ -713,7 +720,7 @@ fn shutdown_completes_running_commands() {
     let stopping = async { drop(stopped.await) };
     let (port, server) = scene.serve_patiently(stopping);
     let mut client = Client::connect(port);
-    assert_eq!(client.ask("SET k a NX PX 5000"), "+OK");
+    assert_eq!(client.ask("SET k a NX PX 15000"), "+OK");
     scene.cluster.delay(Duration::from_secs(1));
     client.send("DEL k");
     thread::sleep(Duration::from_millis(500));
