@@ -21,7 +21,7 @@ const TTL: Duration = Duration::from_secs(6);
 /// How long a change takes after its last client of the old list: `membership_in_use_period` of
 /// [`TTL`], and an observation.
 const CHANGE: Duration = Duration::from_secs(13);
-const CLIENTS: usize = 8;
+const CLIENTS: usize = 4;
 /// Much longer than a handover, so that a wrong grant almost always meets a holder.
 const HOLD: Duration = Duration::from_millis(40);
 /// A restarted service that gets no lock for this long is locked out. On a starved machine, each

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use redlock_quorum::FailureCause;
 use redlock_quorum::testing::{Clients, Durability, Link, Linked, LocalCluster};
 use tracing::field::{Field, Visit};
@@ -137,8 +137,9 @@ async fn retries_of_a_thousand_pending_releases_keep_a_low_command_rate() {
         let began = now();
         let mut guards = Vec::new();
         while guards.len() < 2_900 && began.elapsed() < Duration::from_secs(2) {
-            let name = format!("job-{part}-{}", guards.len());
-            guards.push(redlock.lock(name).await.unwrap());
+            let numbers = guards.len()..guards.len() + 100;
+            let locks = numbers.map(|number| redlock.lock(format!("job-{part}-{number}")));
+            guards.extend(try_join_all(locks).await.unwrap());
         }
         drop(guards);
         linked.set_link(Clients::All, 0, Link::Reset);

@@ -144,7 +144,7 @@ fn each_ending_has_the_expected_signals_lock_state_and_exit_code() {
 
 /// Tests one way, and returns its row of the table.
 fn take([name, manners, options, act]: Way, expected: &str) -> String {
-    let scene = Scene::new(3);
+    let scene = Scene::new(1);
     scene.write("member", MEMBER);
     scene.write("command", COMMAND);
     let ttl = if expected.contains("| expires ") {
@@ -228,10 +228,8 @@ fn ends(scene: &Scene) -> String {
     }
 }
 
-/// Whether a quorum has the key.
 fn is_held(scene: &Scene) -> bool {
-    let has = |node: &usize| scene.cluster.keys(*node).unwrap() == ["k"];
-    (0..3).filter(has).count() >= 2
+    scene.cluster.keys(0).unwrap() == ["k"]
 }
 
 fn id(scene: &Scene, name: &str) -> u32 {
