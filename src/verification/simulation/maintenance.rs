@@ -25,7 +25,8 @@ use super::summary::THREADS;
 use super::tests::number_from_env;
 use super::{ClockRateSpread, HEALTHY_ROUTE, draw_clock};
 use crate::protocol::maintenance::{
-    Config, History, NodeList, OPERATIONS_MAX, Operation, RESTORE_PAUSE, Step, Workload,
+    BRIEF_REFUSAL, Config, History, NodeList, OPERATIONS_MAX, Operation, RESTORE_PAUSE, Step,
+    Workload,
 };
 use crate::types::Watched;
 use crate::{ChangeProgress, Guard, NodeFailure, NodeStatus, Redlock, RedlockBuilder};
@@ -36,8 +37,6 @@ const SEEDS: u64 = 3;
 const PROGRESS_INTERVAL: u64 = 100;
 /// How long a job may wait for a free lock. That is far less than any quarantine.
 const AT_ONCE: Duration = Duration::from_millis(500);
-/// How long the refusal of [`Step::AllowBriefRefusal`] may last: one observation interval.
-const BRIEF_REFUSAL: Duration = Duration::from_millis(2500);
 /// How long a step may wait. The manual promises about 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -83,7 +82,7 @@ fn simulate_random_history(seed: u64) -> Result<(), String> {
 
 #[test]
 fn the_brief_refusal_after_two_rollbacks_costs_no_holder_its_lock() {
-    let history = History::with_brief_refusal(Workload::ServiceAndJobs, 0);
+    let history = History::with_brief_refusal(Workload::ServiceAndJobs);
     simulate(&history, Persistence::Always, 0).unwrap();
 }
 

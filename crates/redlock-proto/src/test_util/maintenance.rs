@@ -13,6 +13,9 @@ const LIST_MAX: usize = 5;
 pub const RESTORE_PAUSE: Duration = Duration::from_secs(12);
 /// The pause that docs/operations.md prescribes after a membership change.
 const CHANGE_PAUSE: Duration = Duration::from_secs(35);
+/// How long the refusal of [`Step::AllowBriefRefusal`] may last: one observation interval until all
+/// nodes have closed the change, and one until they know that it is done.
+pub const BRIEF_REFUSAL: Duration = Duration::from_secs(5);
 /// How long a node is down: for a restart, for longer than a TTL, and for longer than records count
 /// a membership as in use.
 const DOWNTIMES: [u64; 3] = [1, 15, 45];
@@ -141,15 +144,15 @@ impl History {
         }
     }
 
-    /// A history whose last change causes the brief refusal. `choices` are those of that change.
-    pub fn with_brief_refusal(workload: Workload, choices: u32) -> Self {
+    /// A history whose last change causes the brief refusal.
+    pub fn with_brief_refusal(workload: Workload) -> Self {
         let mut history = Self::new(5, workload);
         // These choices replace server 1 with server 5, and then empty the servers 5 and 3.
         history.append(Operation::ReplaceLiveNodes, 5);
         history.append(Operation::RestartWithoutData, 29);
         history.append(Operation::RollBack, 0);
         history.append(Operation::RaiseQuorum, 0);
-        history.append(Operation::RollBack, choices);
+        history.append(Operation::RollBack, 0);
         history
     }
 

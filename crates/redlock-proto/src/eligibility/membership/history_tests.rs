@@ -10,7 +10,7 @@
 //! 1. A list with a raised quorum is retired, and a node of a list that is not longer then loses its
 //!    data. The histories leave that out.
 //! 2. A change is rolled back after a node has lost its data, the quorum is raised, and the rollback
-//!    is reversed. Clients with both lists may then count as retired for one observation interval.
+//!    is reversed. Clients with both lists may then count as retired for [`BRIEF_REFUSAL`].
 //!
 //! The second check has these exceptions, in which only the rules for mistaken lists apply:
 //!
@@ -33,7 +33,9 @@ use proptest::test_runner::RngSeed;
 
 use super::released_rule;
 use crate::fixtures::{Client, Server};
-use crate::maintenance::{Config, History, NodeList, OPERATIONS_MAX, Operation, Step, Workload};
+use crate::maintenance::{
+    BRIEF_REFUSAL, Config, History, NodeList, OPERATIONS_MAX, Operation, Step, Workload,
+};
 use crate::types::{Moment, NodeId, Ttl};
 use crate::{ChangeProgress, EligibilitySettings, MembershipRefusal, NodeView, Quorum, QuorumSize};
 
@@ -62,14 +64,39 @@ proptest! {
 /// overrides the first change only when it is done.
 #[test]
 fn reversing_a_rollback_with_new_ids_and_a_raised_quorum_refuses_clients_for_one_observation() {
-    let mut history = History::with_brief_refusal(Workload::ServiceAndJobs, 0);
-    check(&history).unwrap();
+    let mut history = History::with_brief_refusal(Workload::OnlyJobs);
+    let last_change = history.steps.iter().position(allows_refusal).unwrap();
+    history.steps.truncate(last_change);
+    let mut servers = check(&history).unwrap().servers;
 
-    history
-        .steps
-        .retain(|step| !matches!(step, Step::AllowBriefRefusal));
-    let refusal = check(&history).unwrap_err().to_string();
-    assert!(refusal.contains("Retired"), "{refusal}");
+    let mut service = servers.connect(&Config {
+        nodes: NodeList {
+            servers: vec![0, 1, 2, 3, 4],
+            quorum: 4,
+        },
+        next: Some(NodeList::majority(vec![0, 2, 3, 4, 5])),
+    });
+    let mut refusals = Vec::new();
+    for _ in 0..40 {
+        servers.now = servers.now + OBSERVATION_INTERVAL;
+        service.observe(&mut servers);
+        refusals.extend(service.check_quorum(&servers).err());
+    }
+    assert_eq!(refusals.len(), 1, "{refusals:#?}");
+    assert!(refusals[0].contains("Retired"), "{refusals:#?}");
+    service.check_quorum(&servers).unwrap();
+}
+
+#[test]
+fn the_brief_refusal_is_tolerated_only_where_a_history_allows_it() {
+    let mut history = History::with_brief_refusal(Workload::ServiceAndJobs);
+    check(&history).unwrap();
+    history.steps.retain(|step| !allows_refusal(step));
+    assert!(check(&history).is_err());
+}
+
+fn allows_refusal(step: &Step) -> bool {
+    matches!(step, Step::AllowBriefRefusal)
 }
 
 /// `make test` checks the same histories for every commit, and a longer search draws new ones.
@@ -97,7 +124,7 @@ fn histories(workload: Workload) -> impl Strategy<Value = History> {
     })
 }
 
-fn check(history: &History) -> Result<(), TestCaseError> {
+fn check(history: &History) -> Result<Deployment, TestCaseError> {
     let servers = (0..history.servers).map(|id| Server::declared_new(id as u64));
     let mut deployment = Deployment {
         servers: Servers {
@@ -113,7 +140,7 @@ fn check(history: &History) -> Result<(), TestCaseError> {
         let result = deployment.apply(step);
         result.map_err(|reason| TestCaseError::fail(format!("step {number}: {reason}")))?;
     }
-    Ok(())
+    Ok(deployment)
 }
 
 struct Deployment {
@@ -244,7 +271,7 @@ impl BriefRefusal {
             .filter(|(_, view)| view.membership_refusal() == Some(MembershipRefusal::Retired));
         let mut voters = process.voters(servers.now);
         voters.extend(retiring.map(|(server, _)| server));
-        let is_brief = servers.now < since + OBSERVATION_INTERVAL;
+        let is_brief = servers.now < since + BRIEF_REFUSAL;
         if is_brief && process.config.next.is_some() && process.config.is_quorum(&voters) {
             return Ok(());
         }
