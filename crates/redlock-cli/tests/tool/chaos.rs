@@ -1,7 +1,7 @@
 //! `redlock chaos` as users run it: a short run with all kinds of faults, interruptions, and
 //! invalid input.
 
-use std::sync::Mutex;
+use std::sync::{Condvar, Mutex};
 
 use redlock_testing::{ClusterMode, LocalCluster};
 use rustix::process::Signal;
@@ -10,17 +10,49 @@ use serde_json::{Value, json};
 use crate::processes::{await_end, children};
 use crate::support::{Ended, Running, Scene, assert_fits, assert_like, is_like};
 
-/// Starts `redlock chaos` without the longer timeouts that other tests need.
-pub(crate) fn start(scene: &Scene, options: &str) -> Running {
-    let settings = "env -u REDLOCK_NODE_TIMEOUT -u REDLOCK_CONNECT_TIMEOUT";
-    scene.shell(&format!("exec {settings} redlock chaos {options}"))
+/// How many runs with busy clients may share the CPU.
+const BUSY_RUNS_MAX: usize = 3;
+
+static BUSY_RUNS: Mutex<usize> = Mutex::new(0);
+static RUN_ENDED: Condvar = Condvar::new();
+
+/// The permission to run clients that keep the CPU busy. It holds no mutex, so a test that fails
+/// does not affect the others.
+pub(crate) struct Turn(());
+
+impl Turn {
+    pub(crate) fn wait() -> Self {
+        let runs = BUSY_RUNS.lock().unwrap();
+        let runs = RUN_ENDED.wait_while(runs, |runs| *runs == BUSY_RUNS_MAX);
+        *runs.unwrap() += 1;
+        Self(())
+    }
 }
 
-/// Runs `redlock chaos` to completion. Its clients keep the CPU busy, so the runs are serialized.
-pub(crate) fn chaos(scene: &Scene, options: &str) -> Ended {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap();
+impl Drop for Turn {
+    fn drop(&mut self) {
+        *BUSY_RUNS.lock().unwrap() -= 1;
+        RUN_ENDED.notify_one();
+    }
+}
+
+/// `redlock chaos` without the longer node timeout that other tests need.
+pub(crate) const CHAOS: &str = "exec env -u REDLOCK_NODE_TIMEOUT redlock chaos";
+
+/// Starts a run that needs little CPU, with a fixed seed.
+pub(crate) fn start(scene: &Scene, options: &str) -> Running {
+    scene.shell(&format!("{CHAOS} --seed 1 {options}"))
+}
+
+/// Completes a run that needs little CPU.
+fn calm_chaos(scene: &Scene, options: &str) -> Ended {
     start(scene, &format!("--json {options}")).finish()
+}
+
+/// Completes a run whose clients keep the CPU busy.
+pub(crate) fn chaos(scene: &Scene, options: &str) -> Ended {
+    let _turn = Turn::wait();
+    scene.shell(&format!("{CHAOS} --json {options}")).finish()
 }
 
 /// Checks the exit code, and the report that was printed.
@@ -33,9 +65,17 @@ pub(crate) fn reports(ended: &Ended, code: i32, expected: &Value) -> Value {
 
 /// A scene whose scenario file `mine.toml` contains `text`.
 pub(crate) fn scenario(text: &str) -> Scene {
-    let scene = Scene::new(3);
+    let scene = Scene::new(1);
     scene.write("mine.toml", format!("about = \"x\"\n{text}"));
     scene
+}
+
+/// A workload that needs little CPU. The clients rest while they hold a lock, so that they contend
+/// even in a short run.
+const CALM: &str = "[work]\nhold = \"150ms\"\nlong_one_in = 0\njobs = 0\n";
+
+fn calm_scenario(text: &str) -> Scene {
+    scenario(&format!("{text}\n{CALM}"))
 }
 
 /// One client is cut off for a second.
@@ -44,7 +84,11 @@ const CUT: &str = "duration = \"4s\"\n[[fault]]\nnemesis = \"cut\"\nclients = 1\
 #[test]
 fn a_short_random_run_is_clean_and_writes_a_self_contained_report() {
     let scene = Scene::new(1);
-    let ended = chaos(&scene, "--duration 10s --clients 4 --seed 3 --report .");
+    let _turn = Turn::wait();
+    // With a longer timeout, a leaked key would expire before it counts as leaked.
+    let chaos = "exec env REDLOCK_NODE_TIMEOUT=1s redlock chaos --json";
+    let line = format!("{chaos} --duration 10s --clients 4 --seed 3 --report .");
+    let ended = scene.shell(&line).finish();
     let command =
         "redlock chaos --nodes local --scenario random --duration 10s --clients 4 --seed 3";
     let clean = json!({
@@ -75,30 +119,37 @@ fn a_short_random_run_is_clean_and_writes_a_self_contained_report() {
 }
 
 const FAST: &str = r#"
-duration = "20s"
+duration = "14s"
 
 [settings]
 ttl = "3s"
 max_ttl = "3s"
+node_timeout = "1s"
+connect_timeout = "4s"
 dangerous_no_clock_guard = true
 keep_alive = false # a renewal would tell the first holder soon
 
 [work]
-long_one_in = 2
-write_takes = "1s" # so that many writes come after one of the next holder
+resources = 4
+long_one_in = 0
+shared_one_in = 0
+multi_one_in = 0
+slot_one_in = 0
+jobs = 0
+write_takes = "5s" # so that many writes come after one of the next holder
 
 [[fault]]
 at = "500ms"
 nemesis = "clock-rate"
 nodes = "majority"
 ppm = 5_000_000
-for = "19s"
+for = "13s"
 "#;
 
 #[cfg(target_os = "linux")]
 #[test]
 fn overlaps_under_excessive_clock_drift_are_reported_but_do_not_fail_the_run() {
-    let ended = chaos(&scenario(FAST), "--scenario mine.toml");
+    let ended = chaos(&scenario(FAST), "--scenario mine.toml --seed 1");
     let report = reports(&ended, 0, &json!({}));
     let excused = report["excused"].as_array().unwrap();
     let is_overlap = |violation: &Value| violation["kind"] == "overlap";
@@ -135,7 +186,7 @@ fn a_run_interrupted_before_its_last_fault_is_inconclusive() {
 /// The bug: the first interrupt discarded the verdict, which only a second one may do.
 #[test]
 fn an_interrupt_during_service_shutdown_still_prints_the_report() {
-    let scene = scenario("duration = \"2s\"\n[[fault]]\nnemesis = \"script-flush\"\n");
+    let scene = calm_scenario("duration = \"2s\"\n[[fault]]\nnemesis = \"script-flush\"\n");
     let ends = "touch ends; until [ -e go ]; do sleep 0.1; done; sleep 1; exit";
     let program = format!("trap '{ends}' TERM; while :; do sleep 0.1; done");
     let options =
@@ -153,7 +204,7 @@ fn an_interrupt_during_service_shutdown_still_prints_the_report() {
 #[test]
 fn child_processes_exit_when_the_tool_is_killed() {
     let pause = "duration = \"60s\"\n[[fault]]\nnemesis = \"pause-client\"\nfor = \"60s\"\n";
-    let scene = scenario(pause);
+    let scene = calm_scenario(pause);
     let chaos = start(&scene, "--scenario mine.toml --clients 2");
     chaos.tells("paused");
     let started = children(chaos.id());
@@ -198,7 +249,7 @@ const UNTESTED: [[&str; 3]; 4] = [
 fn a_run_with_missing_faults_or_no_contention_is_inconclusive_and_says_why() {
     for [text, options, expected] in UNTESTED {
         let options = format!("--scenario mine.toml {options}");
-        let ended = chaos(&scenario(text), &options);
+        let ended = calm_chaos(&calm_scenario(text), &options);
         let report = reports(&ended, 2, &json!({ "verdict": "inconclusive" }));
         let mut untested = report["untested"].as_array().unwrap().iter();
         let is_reported = untested.any(|reason| is_like(reason.as_str().unwrap(), expected));
@@ -208,8 +259,8 @@ fn a_run_with_missing_faults_or_no_contention_is_inconclusive_and_says_why() {
 
 #[test]
 fn report_names_the_nodes_of_a_client_partition() {
-    let scene = scenario(&format!("{CUT}nodes = [\"node 0\", 3]\n"));
-    let ended = chaos(&scene, "--clients 3 --scenario mine.toml --report .");
+    let scene = calm_scenario(&format!("{CUT}nodes = [\"node 0\", 3]\n"));
+    let ended = calm_chaos(&scene, "--clients 3 --scenario mine.toml --report .");
     reports(&ended, 0, &json!({ "verdict": "clean" }));
     let title = "…<title>connection to node 0, node 3: cut…";
     assert_like(&scene.read("report.html"), title);
@@ -222,7 +273,7 @@ fn a_run_in_which_no_client_acquired_a_lock_is_inconclusive() {
     scene.kill(&[0, 1, 2]);
     let nodes = scene.cluster.urls().join(",");
     let options = "--scenario partitioned-client --clients 2 --report . --set max_ttl=3s";
-    let ended = chaos(&scene, &format!("{options} --nodes {nodes}"));
+    let ended = calm_chaos(&scene, &format!("{options} --nodes {nodes}"));
     let report = reports(&ended, 2, &json!({ "verdict": "inconclusive" }));
     let why = format!("no quorum: {}", scene.name(0));
     for client in [0, 1] {
@@ -256,10 +307,10 @@ fn partition_scenario_accepts_nodes_with_passwords_but_refuses_redis_cluster() {
         let name = scene.name(0);
         scene.write(
             "mine.toml",
-            format!("about = \"x\"\n{CUT}nodes = [{name:?}]\n"),
+            format!("about = \"x\"\n{CUT}nodes = [{name:?}]\n{CALM}"),
         );
         let nodes = scene.cluster.urls().join(",");
-        let chaos = format!("chaos --clients=3 --scenario mine.toml --nodes {nodes}");
+        let chaos = format!("chaos --seed=1 --clients=3 --scenario mine.toml --nodes {nodes}");
         scene
             .shell(&format!(
                 "export REDLOCK_PASSWORD=secret; exec redlock {chaos}"
@@ -325,15 +376,11 @@ fn built_in_scenarios_are_listed() {
 fn low_availability_or_a_failing_user_program_fails_the_run() {
     // No client can acquire a lock during this outage.
     let outage = "nemesis = \"cut\"\nnodes = \"all\"\nat = \"500ms\"\nfor = \"1500ms\"\n";
-    // Neither client may hold a lock for long while the other has yet to connect.
-    let work = "long_one_in = 0\njobs = 0\n";
-    let scene = scenario(&format!(
-        "duration = \"4s\"\n[work]\n{work}[[fault]]\n{outage}"
-    ));
+    let scene = calm_scenario(&format!("duration = \"4s\"\n[[fault]]\n{outage}"));
     let options = "--clients=2 --scenario mine.toml --report .";
     let gates = "--min-availability=99.9% --max-gap=300ms --start-timeout=0s";
     let program = "sh -c 'echo $REDLOCK_NODES >nodes; exec sleep 60'";
-    let ended = chaos(&scene, &format!("{options} {gates} -- {program}"));
+    let ended = calm_chaos(&scene, &format!("{options} {gates} -- {program}"));
     // The run itself terminated the program, so that exit is not listed as a failure.
     let wrong = json!([
         "…below the --min-availability of 99.9 %",
@@ -349,7 +396,7 @@ fn low_availability_or_a_failing_user_program_fails_the_run() {
         &scene.read("junit.xml"),
         &format!("…failures=\"1\"…{availability}…"),
     );
-    let ended = chaos(&scene, &format!("{options} -- sh -c 'exit 3'"));
+    let ended = calm_chaos(&scene, &format!("{options} -- sh -c 'exit 3'"));
     let wrong = reports(&ended, 1, &json!({}));
     assert_eq!(wrong["wrong"][0], "sh exited with code 3");
 }
@@ -360,7 +407,7 @@ fn low_availability_or_a_failing_user_program_fails_the_run() {
 fn local_node_count_and_quorum_come_from_the_settings_file() {
     let settings = "[settings]\nmax_ttl = \"3s\"";
     let fault = "[[fault]]\nnemesis = \"script-flush\"";
-    let scene = scenario(&format!("duration = \"2s\"\n{settings}\n{fault}\n"));
+    let scene = calm_scenario(&format!("duration = \"2s\"\n{settings}\n{fault}\n"));
     // No server listens on these ports, and the run does not connect to them.
     let urls = [1, 2, 3].map(|port| format!("redis://127.0.0.1:{port}"));
     let others = ["redis://127.0.0.1:4"];
@@ -369,7 +416,7 @@ fn local_node_count_and_quorum_come_from_the_settings_file() {
         format!("nodes = {urls:?}\nnext_nodes = {others:?}\nquorum = 3\nttl = \"4s\"\n"),
     );
     let options = "--clients=4 --scenario mine.toml --config settings.toml";
-    let ended = chaos(&scene, options);
+    let ended = calm_chaos(&scene, options);
     let expected = json!({ "nodes": ["…", "…", "…"], "promise": { "quorum": 3 } });
     let report = reports(&ended, 0, &expected);
     assert_ne!(report["counts"]["sections"], 0, "{report:#}");
@@ -389,7 +436,7 @@ fn with_docker(scene: &Scene, script: &str, options: &str) -> Ended {
         "docker",
         format!("#!/bin/sh\necho \"$*\" >>calls\n{script}"),
     );
-    let line = format!("chmod +x docker; PATH=$PWD:$PATH exec redlock chaos {options}");
+    let line = format!("chmod +x docker; PATH=$PWD:$PATH exec redlock chaos --seed 1 {options}");
     scene.shell(&line).finish()
 }
 
@@ -426,7 +473,7 @@ esac
 #[cfg(target_os = "linux")]
 #[test]
 fn temporary_containers_fall_back_to_published_ports_or_name_the_cause() {
-    let scene = scenario(&format!("nodes = 1\nclients = 2\n{CUT}"));
+    let scene = calm_scenario(&format!("nodes = 1\nclients = 2\n{CUT}"));
     // The containers' address is a socket of this test that never answers.
     let [.., high, low] = std::process::id().to_be_bytes();
     let address = format!("127.77.{high}.{low}");
@@ -456,7 +503,8 @@ fn temporary_containers_fall_back_to_published_ports_or_name_the_cause() {
 /// ended the shell into which it was pasted.
 #[test]
 fn client_acl_rule_suffices_for_a_chaos_run_but_not_for_observing_a_service() {
-    let scene = scenario(CUT);
+    let scene = Scene::new(3);
+    scene.write("mine.toml", format!("about = \"x\"\n{CUT}{CALM}"));
     let page = include_str!("../../../../docs/nodes.md");
     let rule = page
         .lines()
@@ -467,9 +515,9 @@ fn client_acl_rule_suffices_for_a_chaos_run_but_not_for_observing_a_service() {
     let nodes = scene.cluster.urls().join(",");
     let nodes = nodes.replace("//", "//locks:PASSWORD@");
     let options = format!("--clients=2 --set=ttl=3s --nodes {nodes} --scenario mine.toml");
-    reports(&chaos(&scene, &options), 0, &json!({ "wrong": [] }));
+    reports(&calm_chaos(&scene, &options), 0, &json!({ "wrong": [] }));
     // The locks of a service cannot be observed with this rule.
-    let ended = chaos(&scene, &format!("{options} -- sh -c 'exec sleep 60'"));
+    let ended = calm_chaos(&scene, &format!("{options} -- sh -c 'exec sleep 60'"));
     let expected = json!({
         "wrong": [], "untested": ["…needs `MONITOR`…NOPERM…"], "command": "… -- sh -c 'exec sleep 60'",
     });

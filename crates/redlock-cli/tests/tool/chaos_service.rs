@@ -4,9 +4,16 @@
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::chaos::{reports, scenario, start};
+use crate::chaos::{CHAOS, reports, start};
 use crate::processes::{await_end, is_stopped};
 use crate::support::{Scene, assert_like, eventually};
+
+/// A scene with this scenario. The tool's own client mostly rests, because the service is the
+/// subject.
+fn scenario(text: &str) -> Scene {
+    let work = "[work]\nrest = '500ms'\nlong_one_in = 0\n";
+    crate::chaos::scenario(&format!("{text}{work}"))
+}
 
 /// A fault that needs no holder.
 const FLUSH: &str =
@@ -28,9 +35,6 @@ nodes = 1
 [settings]
 ttl = "10s"
 node_timeout = "3s"
-connect_timeout = "10s"
-[work]
-rest = "500ms"
 [[fault]]
 nemesis = "pause-client"
 when = "holding"
@@ -113,7 +117,7 @@ fn an_aimed_fault_skips_a_lock_that_outlasts_the_run_and_reports_its_ttl() {
 fn a_clean_verdict_warns_of_a_lock_that_was_not_acquired_after_the_faults() {
     let scene = scenario(
         "duration = '2s'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '2s'\n\
-         [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'command'\n\
+         [[fault]]\nnemesis = 'command'\n\
          run = 'touch go; until [ -e done ]; do sleep 0.1; done'\n",
     );
     let service = "redlock run --wait 1m lock:x -- sh -c 'until [ -e go ]; do sleep 0.1; done'; \
@@ -131,14 +135,15 @@ fn a_clean_verdict_warns_of_a_lock_that_was_not_acquired_after_the_faults() {
 fn faults_wait_for_the_first_lock_and_a_multi_seed_run_stops_at_the_first_failure() {
     let scene = scenario(
         "duration = '2s'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '2s'\n\
-         [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'script-flush'\n",
+         [[fault]]\nnemesis = 'script-flush'\n",
     );
     scene.write(
         "service.sh",
         "sleep 2; exec redlock run lock:x -- sleep 600",
     );
     let options = "--json --scenario mine.toml --seed 7 --seeds 3 --check 'PASSWORD=x mkdir once'";
-    let ended = start(&scene, &format!("{options} -- sh service.sh")).finish();
+    let line = format!("{CHAOS} {options} -- sh service.sh");
+    let ended = scene.shell(&line).finish();
     let expected = json!({
         "runs": [{ "seed": 7, "verdict": "clean" }, { "seed": 8, "verdict": "violated" }],
         "command": "… --seed 8 --check 'PASSWORD=*** mkdir once' -- sh service.sh",
@@ -191,7 +196,7 @@ exec redlock run --wait 10m lock:x -- true
 fn a_service_whose_lock_stops_changing_hands_fails_the_run_as_stalled() {
     let scene = scenario(
         "duration = '2s'\nrecovery = '6s'\nclients = 1\nnodes = 3\n[settings]\nnode_timeout = '2s'\n\
-         [work]\nrest = '500ms'\nlong_one_in = 0\n[[fault]]\nnemesis = 'command'\nnodes = 1\n\
+         [[fault]]\nnemesis = 'command'\nnodes = 1\n\
          run = 'true'\nundo = 'until [ -e leaked ]; do sleep 0.1; done'\nfor = '10ms'\n",
     );
     scene.write("service.sh", LEAK);
@@ -201,7 +206,9 @@ fn a_service_whose_lock_stops_changing_hands_fails_the_run_as_stalled() {
         "wrong": ["lock:x has not changed hands…instance 0 still holds it…", "…--max-service-gap of 5s"],
         "service": { "locks": [{ "lock": "lock:x", "hits": 0 }] },
     });
-    reports(&start(&scene, options).finish(), 1, &expected);
+    let chaos = start(&scene, options);
+    scene.appears("leaked");
+    reports(&chaos.finish(), 1, &expected);
     assert_like(
         &scene.read("report.html"),
         "…Locks of the service…class=\"stall\"…",
@@ -229,7 +236,7 @@ fn faults_hit_whole_process_trees_which_end_even_if_the_tool_is_killed() {
     let fault = "[[fault]]\nwhen = 'holding'\nnemesis =";
     let scene = scenario(&format!(
         "duration = '5m'\nclients = 1\nnodes = 1\n[settings]\nnode_timeout = '3s'\n\
-         [work]\nrest = '500ms'\n{fault} 'kill-client'\nlock = 'kill'\nfor = '10ms'\n\
+         {fault} 'kill-client'\nlock = 'kill'\nfor = '10ms'\n\
          {fault} 'pause-client'\nlock = 'pause'\nfor = '4m'\n"
     ));
     // The instance triggers each fault with a lock, once the test has seen its daemon. A fault at a
@@ -276,7 +283,8 @@ fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
     let fault = "[[fault]]\nnemesis = \"command\"\nnodes = [1]\nfor = \"2s\"\n\
                  run = \"until [ -e holds ]; do sleep 0.1; done; echo broke $REDLOCK_VICTIM\"\nundo = \"echo mended\"\n";
     let scene = scenario(&format!(
-        "duration = \"4s\"\nclients = 1\n[settings]\nmax_ttl = \"9s\"\n{fault}"
+        "duration = \"4s\"\nclients = 1\n[settings]\nmax_ttl = \"9s\"\nnode_timeout = \"3s\"\n\
+         connect_timeout = \"4s\"\n{fault}"
     ));
     scene.write(
         "real.toml",
@@ -288,12 +296,13 @@ fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
     let options = "--json --scenario mine.toml --report . --set clock_drift_factor=0.05";
     let line = format!(
         "unset REDLOCK_NODE_TIMEOUT REDLOCK_CONNECT_TIMEOUT; export REDLOCK_CONFIG=real.toml; \
-         exec redlock chaos {options} --check 'redlock inspect lock:x' -- {service}"
+         exec redlock chaos --seed 1 {options} --check 'redlock inspect lock:x' -- {service}"
     );
     let ended = scene.shell(&line).finish();
     reports(&ended, 0, &json!({ "check": { "passed": true } }));
-    let seen = "REDLOCK_CLOCK_DRIFT_FACTOR=0.05\nREDLOCK_INSTANCE=0\nREDLOCK_MAX_TTL=9s\n\
-                REDLOCK_NODES=redis://127.0.0.1:…,…,…\nREDLOCK_TTL=8s\n";
+    let seen = "REDLOCK_CLOCK_DRIFT_FACTOR=0.05\nREDLOCK_CONNECT_TIMEOUT=4s\nREDLOCK_INSTANCE=0\n\
+                REDLOCK_MAX_TTL=9s\nREDLOCK_NODES=redis://127.0.0.1:…,…,…\n\
+                REDLOCK_NODE_TIMEOUT=3s\nREDLOCK_TTL=8s\n";
     assert_like(&scene.read("seen"), seen);
     assert_like(&scene.read("faults.log"), "…  broke node 1\n…  mended\n");
 }

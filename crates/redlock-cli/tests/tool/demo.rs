@@ -1,21 +1,19 @@
 //! `redlock demo` as a newcomer runs it: it passes with the lock, fails without the lock, and
 //! leaves nothing behind when interrupted.
 
-use std::sync::Mutex;
-
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::chaos::Turn;
 use crate::processes::{await_end, children};
 use crate::support::{Ended, Scene, assert_fits, shell};
 
-/// Runs the demo to completion. Its workers keep the CPU busy, so the runs are serialized. The JSON
-/// object is on the last line of stdout.
+/// Runs the demo to completion. The JSON object is on the last line of stdout.
 #[track_caller]
 fn demo(options: &str, code: i32, expected: &Value) -> Value {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap();
-    let ended = Ended::of(&mut shell(&format!("exec redlock demo --json {options}")));
+    let _turn = Turn::wait();
+    let line = format!("exec redlock demo --json --seed 7 {options}");
+    let ended = Ended::of(&mut shell(&line));
     let last = ended.ends(code).stdout.lines().last().unwrap();
     let verdict = serde_json::from_str(last).unwrap();
     assert_fits(&verdict, expected);
@@ -25,7 +23,7 @@ fn demo(options: &str, code: i32, expected: &Value) -> Value {
 #[test]
 fn workers_never_overlap_while_nodes_are_killed_and_paused() {
     let clean = json!({ "verdict": "clean", "lost_updates": 0, "overlaps": 0, "leftover_keys": 0 });
-    let verdict = demo("--sections 200 --seed 7", 0, &clean);
+    let verdict = demo("--sections 200", 0, &clean);
     assert!(verdict["sections"].as_u64().unwrap() >= 200, "{verdict:#}");
     let faults = verdict["faults"].as_array().unwrap();
     let mut done: Vec<_> = faults.iter().map(|fault| fault["what"].as_str()).collect();
@@ -42,7 +40,7 @@ fn workers_never_overlap_while_nodes_are_killed_and_paused() {
 #[test]
 fn checks_find_violations_without_the_lock() {
     let wrong = json!({ "verdict": "…lost updates…" });
-    let verdict = demo("--sections 100 --seed 7 --without-lock", 1, &wrong);
+    let verdict = demo("--workers 3 --sections 100 --without-lock", 1, &wrong);
     for found in ["lost_updates", "overlaps"] {
         assert!(verdict[found].as_u64().unwrap() > 0, "{verdict:#}");
     }
@@ -58,7 +56,7 @@ fn the_demo_is_clean_on_three_nodes() {
 fn exceeding_the_time_limit_fails_the_demo_with_a_timeout_verdict() {
     let verdict = "…timed out after 2 s while waiting for…";
     let late = json!({ "verdict": verdict, "lost_updates": 0, "overlaps": 0 });
-    demo("--sections 100000 --time-limit 2", 1, &late);
+    demo("--workers 2 --sections 100000 --time-limit 2", 1, &late);
 }
 
 #[cfg(target_os = "linux")]
@@ -66,7 +64,8 @@ fn exceeding_the_time_limit_fails_the_demo_with_a_timeout_verdict() {
 fn a_signal_stops_the_demo_and_its_child_processes() {
     let scene = Scene::new(1);
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
-        let demo = scene.start("demo");
+        // The demo cannot complete before the signal arrives.
+        let demo = scene.start("demo --seed 7 --workers 2 --sections 100000");
         // All workers have started by the time a fault is reported.
         crate::support::eventually("it is at work", || {
             ["(kill)\n", "(pause)\n"]

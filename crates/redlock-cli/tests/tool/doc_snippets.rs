@@ -86,7 +86,7 @@ fn play(scene: &Scene, line: &str) -> Ended {
 /// Writes the file that the lines name.
 fn write_settings(scene: &Scene) {
     let nodes = scene.cluster.urls();
-    let settings = format!("nodes = {nodes:?}\nnode_timeout = \"3s\"\n");
+    let settings = format!("nodes = {nodes:?}\nnode_timeout = \"3s\"\nconnect_timeout = \"4s\"\n");
     scene.write("redlock.toml", settings);
 }
 

@@ -68,6 +68,7 @@ fn break_names_a_node_that_is_down_and_a_rerun_removes_its_key() {
     let scene = Scene::new(3);
     let job = "run --no-wait --hold-at-least=1h job -- true";
     scene.run(job).ends(0);
+    scene.have("job", &[0, 1, 2]);
     scene.kill(&[2]);
     let left = format!(
         "…no longer holds \"job\". {} did not answer, and may keep the key for another 59m…; run \
