@@ -19,6 +19,8 @@ pub(crate) struct SurveyedNode {
     pub(crate) addresses: Vec<IpAddr>,
     /// The reason why the node's vote currently does not count.
     pub(crate) failure: Option<NodeFailure>,
+    /// Whether a client that takes locks has announced its node list to this node.
+    pub(crate) is_used: bool,
     /// The reason why the last survey could not measure the node.
     pub(crate) survey_failure: Option<NodeFailure>,
     pub(crate) facts: Option<NodeFacts>,
@@ -129,6 +131,7 @@ impl SurveyedNode {
         let status = survey.status();
         status.name().clone_into(&mut self.name);
         self.id = status.id().map(str::to_owned);
+        self.is_used = !status.lists().is_empty();
         self.addresses = survey.addresses().to_vec();
         // If the node's status shows no failure, use the survey's failure. The status of a hung
         // node looks healthy until a request is sent, and the survey does send requests.

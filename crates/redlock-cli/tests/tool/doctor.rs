@@ -152,7 +152,8 @@ fn a_node_that_restarted_empty_is_reported_as_quarantined() {
     job(&scene, "");
     scene.restart(&[2], Data::Lost);
     let what = "in quarantine for another …lost its data…";
-    let text = examine(&scene, "", 1, &problem(&scene, 2, what, "Wait…"));
+    let advice = "Wait…counts down only after a client has used the node…`redlock nodes wait`…";
+    let text = examine(&scene, "", 1, &problem(&scene, 2, what, advice));
     assert_like(&text, "…quarantine …");
     // All nodes are restarted without data: no quorum, but only for a while.
     scene.restart(&[0, 1, 2, 3, 4], Data::Lost);

@@ -1,6 +1,7 @@
 //! What the node records show about the memberships of other clients. Only warnings and monitoring
 //! use these views; they affect no vote.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::active_quorums::ActiveQuorums;
@@ -83,6 +84,7 @@ impl Snapshot {
                 && used.first_announced <= since
                 && used.is_in_use(clock, recent)
                 && !self.intersect_by_aliases(theirs, ours, view)
+                && !self.intersected_before_wipe(theirs, used, ours, view)
         });
         different.map_or(OtherClients::Same, |(theirs, _)| {
             OtherClients::Different(self.resolve_aliases(theirs, view).to_string())
@@ -110,11 +112,37 @@ impl Snapshot {
                 ListInUse {
                     keeps_ours_out: superset == Some(list),
                     misses_ours: described.misses_ours
-                        && !self.intersect_by_aliases(list, &self.membership, view),
+                        && !self.intersect_by_aliases(list, &self.membership, view)
+                        && !self.intersected_before_wipe(list, used, &self.membership, view),
                     ..described
                 }
             })
             .collect()
+    }
+
+    /// Whether `theirs`, a membership in the record of `peer`, intersects `ours` if its unknown ids
+    /// are the former ids of our nodes that have lost their data since its last use. The quarantine
+    /// of these nodes outlasts its leases.
+    fn intersected_before_wipe(
+        &self,
+        theirs: &Membership,
+        used: &MembershipUsage,
+        ours: &Membership,
+        peer: &NodeView,
+    ) -> bool {
+        let guard = self.settings.restart_guard;
+        let longest = self.longest_announced_ttl();
+        let used_at = peer.to_local_latest(used.last_announced);
+        let new_ids = self
+            .observed_views()
+            .filter(|(_, view)| Some(used_at) <= guard.wipe_noticed_by(view, longest))
+            .map(|(_, view)| view.record.id.as_str())
+            .filter(|id| !theirs.contains(id));
+        let ids = theirs.ids().map(String::as_str);
+        let unknown: BTreeSet<_> = ids.filter(|id| !ours.contains(id)).collect();
+        let renamed: BTreeMap<_, _> = unknown.into_iter().zip(new_ids).collect();
+        let theirs = theirs.map_ids(|id| renamed.get(id).copied().unwrap_or(id).to_owned());
+        theirs.intersects(ours)
     }
 
     /// Whether two memberships intersect once their aliases are resolved.

@@ -174,6 +174,21 @@ impl RestartGuard {
             quarantine,
         }
     }
+
+    /// Returns when clients must have stopped using the former id of `node`, if the node got its
+    /// present id by losing its data. A later use shows that the former id belongs to another server.
+    /// Returns `None` if the node got no quarantine when it was empty.
+    ///
+    /// This affects only what is reported: until that time, a new server looks like a wiped one.
+    pub(super) fn wipe_noticed_by(self, node: &NodeView, longest: Ttl) -> Option<Moment> {
+        let record = &node.record;
+        let is_guarded = self.guarding == GuardMode::On && !record.is_declared_new;
+        // An unused server has been empty since its start. Clients with the same local address
+        // would have found it then.
+        let started = record.unused_since.filter(|_| self.all_nodes_local);
+        let empty_at = record.created_at.min(started.unwrap_or(u64::MAX));
+        is_guarded.then(|| node.to_local_latest(empty_at) + announcement_lag(longest))
+    }
 }
 
 impl NodeView {
@@ -289,13 +304,31 @@ impl EligibilityCheck<'_> {
             .max_by_key(|quarantine| quarantine.until)?;
         // Choose the cause to report. A wiped server has a new id, so it is quarantined both for a
         // state loss and as a replacement. The state loss is more informative, so report it unless
-        // another quarantine ends much later.
+        // another quarantine ends much later, and the wipe does not explain that.
         let reported =
             forgotten.filter(|own| own.until + announcement_lag(self.longest) * 2 >= longest.until);
-        Some(Quarantine {
+        let mut quarantine = Quarantine {
             until: longest.until,
             ..reported.unwrap_or(longest)
-        })
+        };
+        if quarantine.cause == QuarantineCause::Replaced && self.does_wipe_explain_new_id() {
+            quarantine.cause = self.own.quarantine_cause();
+        }
+        Some(quarantine)
+    }
+
+    /// Whether no client has used another id in place of this node since it must have
+    /// [noticed a wipe](RestartGuard::wipe_noticed_by).
+    fn does_wipe_explain_new_id(&self) -> bool {
+        let Some(noticed_by) = self.guard.wipe_noticed_by(self.own, self.longest) else {
+            return false;
+        };
+        let by_others = self.other_nodes().flat_map(|other| {
+            let lists = self.memberships_without_node(other);
+            lists.map(|(_, used)| other.to_local_latest(used.last_announced))
+        });
+        let mut uses = by_others.chain(self.own.replaced_at);
+        uses.all(|used_at| used_at <= noticed_by)
     }
 
     /// Returns the time on our clock since which the node's state is intact, or `None` if the node
@@ -511,7 +544,7 @@ impl EligibilityCheck<'_> {
 
 impl NodeView {
     /// Converts a time on the node's clock to the latest moment that it can have been on our clock.
-    fn to_local_latest(&self, at: u64) -> Moment {
+    pub(super) fn to_local_latest(&self, at: u64) -> Moment {
         self.reading
             .received
             .saturating_sub(self.age_at_observation(at))

@@ -9,7 +9,7 @@ use redlock_quorum::{FailureCause, Persistence, Settings, TlsCause};
 use super::{client_limit, client_settings_checks};
 use crate::node_list_format::{CopiedNodes, PossiblyMovedNodes, format_list_with_names};
 use crate::node_report::{ExpiringCertificate, SurveyedNode};
-use crate::subcommands::run::conflicting_lists::ConflictingList;
+use crate::subcommands::run::conflicting_lists::{ConflictingList, is_state_loss};
 
 /// A problem or possible improvement, with advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,10 @@ pub(super) fn collect_findings(
     longest_max_ttl: Duration,
     skew: Option<Duration>,
 ) -> Vec<Finding> {
-    let mut findings: Vec<_> = nodes.iter().filter_map(lost_vote_finding).collect();
+    let mut findings: Vec<_> = nodes
+        .iter()
+        .filter_map(|node| lost_vote_finding(node, nodes))
+        .collect();
     findings.extend(
         others
             .iter()
@@ -93,14 +96,21 @@ fn node_names<'a>(nodes: impl IntoIterator<Item = &'a SurveyedNode>) -> Vec<Stri
     nodes.into_iter().map(|node| node.name.clone()).collect()
 }
 
-fn lost_vote_finding(node: &SurveyedNode) -> Option<Finding> {
+fn lost_vote_finding(node: &SurveyedNode, all: &[SurveyedNode]) -> Option<Finding> {
     let failure = node.failure.as_ref()?;
     let what = match (&node.master, node.resolved_addresses()) {
         (Some(master), _) => format!("{failure}. Its current master is {master}"),
         (None, Some(address)) => format!("{failure}. On this host, its name resolves to {address}"),
         (None, None) => failure.to_string(),
     };
-    Some(problem(vec![node.name.clone()], what, failure.advice()))
+    let mut advice = failure.advice().to_owned();
+    if is_state_loss(failure) && !node.is_used && all.iter().any(|other| other.is_used) {
+        advice.push_str(
+            " The quarantine counts down only after a client has used the node. If no client is \
+             running, run `redlock nodes wait`.",
+        );
+    }
+    Some(problem(vec![node.name.clone()], what, advice))
 }
 
 fn missing_commands_finding(node: &SurveyedNode) -> Option<Finding> {

@@ -219,15 +219,19 @@ fn is_in_dispute(node: &NodeStatus) -> bool {
     node.failure() == Some(&NodeFailure::NodesInDispute)
 }
 
+fn has_lost_state(node: &NodeStatus) -> bool {
+    node.failure().is_some_and(is_state_loss)
+}
+
 /// Whether a node is quarantined for any cause other than a replaced server.
 ///
 /// If the same server loses its state, no action is needed: all clients notice the loss before the
 /// node votes again. A replacement is different, because some clients may keep using the old
 /// server.
-fn has_lost_state(node: &NodeStatus) -> bool {
+pub(crate) fn is_state_loss(failure: &NodeFailure) -> bool {
     matches!(
-        node.failure(),
-        Some(NodeFailure::Quarantined { cause, .. }) if *cause != QuarantineCause::Replaced
+        failure,
+        NodeFailure::Quarantined { cause, .. } if *cause != QuarantineCause::Replaced
     )
 }
 

@@ -1,6 +1,7 @@
 use super::*;
-use crate::types::Moment;
-use crate::{ClockReading, NodeRecord};
+use crate::fixtures::{Client, Server};
+use crate::types::{Moment, QuarantineCause, Ttl};
+use crate::{ClockReading, EligibilitySettings, NodeRecord, Quorum, VoteRefusal};
 
 /// The bug: after a `FLUSHALL` on all nodes, a client reported "another client uses other nodes"
 /// until the list with the nodes' former ids had expired.
@@ -23,4 +24,112 @@ fn a_list_without_the_current_id_of_a_node_is_not_reported_as_conflicting() {
     };
     assert!(misses("2 of a x y"), "a client with other nodes");
     assert!(!misses("2 of x y z"));
+}
+
+fn at(seconds: u64) -> Moment {
+    Moment::default() + Duration::from_secs(1000 + seconds)
+}
+
+fn settings() -> EligibilitySettings {
+    EligibilitySettings::usual(Quorum::majority(3), Ttl::from_millis(20_000))
+}
+
+fn client_of(servers: &mut [Server], now: Moment) -> Client {
+    let mut client = Client::new(settings(), now);
+    client.observe_all(servers, now);
+    client
+}
+
+fn monitor_of(servers: &mut [Server], now: Moment) -> Client {
+    let settings = EligibilitySettings {
+        is_read_only: true,
+        ..settings()
+    };
+    let mut monitor = Client::new(settings, now);
+    monitor.observe_all(servers, now);
+    monitor
+}
+
+fn restart_empty(server: &mut Server, now: Moment) {
+    server.flush();
+    server.restart(now);
+}
+
+/// Whether the client reports another list on node 0: as a warning, and among the lists in use.
+fn reports_of_another_list(client: &Client) -> [bool; 2] {
+    let lists = client.snapshot().recorded_memberships(NodeId(0));
+    [
+        client.snapshot().other_clients(NodeId(0)) != OtherClients::Same,
+        lists.iter().any(|list| list.misses_ours),
+    ]
+}
+
+fn cause_of_node_2(client: &Client, now: Moment) -> Option<QuarantineCause> {
+    let refusal = client.snapshot().default_grant_refusal(NodeId(2), now)?;
+    let VoteRefusal::Quarantined { cause, .. } = refusal else {
+        panic!("{refusal:?}");
+    };
+    Some(cause)
+}
+
+/// A job ends, and a node restarts empty. No client announces the node's new id, so its quarantine
+/// as a replacement ends ever later. The bug: from 13 s on, that was reported as the cause.
+#[test]
+fn an_empty_restart_without_running_clients_stays_the_cause_of_the_quarantine() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    client_of(&mut servers, at(0));
+    let mut running = monitor_of(&mut servers, at(0));
+    restart_empty(&mut servers[2], at(1));
+    for second in 1..40 {
+        let now = at(second);
+        running.observe_all(&mut servers, now);
+        for monitor in [&running, &monitor_of(&mut servers, now)] {
+            let cause = cause_of_node_2(monitor, now);
+            assert_eq!(cause, Some(QuarantineCause::NewOrWiped), "at {second} s");
+        }
+    }
+}
+
+/// A job ends, nodes restart empty, and the next job starts. The bug: the first job's list, with
+/// the nodes' former ids, was reported as another list, even after the quarantine.
+#[test]
+fn our_list_from_before_an_empty_restart_is_not_reported_as_another_list() {
+    for first_restarted in [2, 1] {
+        let mut servers = [1, 2, 3].map(Server::declared_new);
+        client_of(&mut servers, at(0));
+        for server in &mut servers[first_restarted..] {
+            restart_empty(server, at(1));
+        }
+        for second in 1..40 {
+            let job = client_of(&mut servers, at(second));
+            assert_eq!(reports_of_another_list(&job), [false; 2], "at {second} s");
+            assert_eq!(job.grant_counts(2, at(second)), second > 28);
+        }
+    }
+}
+
+/// An empty server takes the place of a node, but another client keeps using the former server.
+#[test]
+fn a_list_that_is_still_announced_after_a_node_became_empty_is_reported() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let mut other = client_of(&mut servers, at(0));
+    restart_empty(&mut servers[2], at(1));
+    let mut ours = client_of(&mut servers, at(1));
+    let _ = other.observe(0, &mut servers[0], at(8));
+    ours.observe_all(&mut servers, at(8));
+    assert_eq!(reports_of_another_list(&ours), [true; 2]);
+    assert_eq!(
+        cause_of_node_2(&ours, at(8)),
+        Some(QuarantineCause::Replaced)
+    );
+}
+
+#[test]
+fn an_empty_restart_does_not_hide_a_list_that_differs_in_another_node() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    client_of(&mut servers, at(0));
+    servers[1] = Server::declared_new(9);
+    restart_empty(&mut servers[2], at(1));
+    let mistaken = client_of(&mut servers, at(1));
+    assert_eq!(reports_of_another_list(&mistaken), [true; 2]);
 }
