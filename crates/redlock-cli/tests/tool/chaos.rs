@@ -119,37 +119,37 @@ fn a_short_random_run_is_clean_and_writes_a_self_contained_report() {
 }
 
 const FAST: &str = r#"
-duration = "14s"
+duration = "10s"
+clients = 3
 
 [settings]
-ttl = "3s"
-max_ttl = "3s"
+ttl = "5s"
 node_timeout = "1s"
-connect_timeout = "4s"
 dangerous_no_clock_guard = true
 keep_alive = false # a renewal would tell the first holder soon
 
 [work]
-resources = 4
+resources = 1
+hold = "10s" # a holder keeps writing after its key has expired
 long_one_in = 0
 shared_one_in = 0
 multi_one_in = 0
 slot_one_in = 0
+lead_one_in = 0
 jobs = 0
-write_takes = "5s" # so that many writes come after one of the next holder
 
 [[fault]]
 at = "500ms"
 nemesis = "clock-rate"
 nodes = "majority"
 ppm = 5_000_000
-for = "13s"
+for = "9s"
 "#;
 
 #[cfg(target_os = "linux")]
 #[test]
 fn overlaps_under_excessive_clock_drift_are_reported_but_do_not_fail_the_run() {
-    let ended = chaos(&scenario(FAST), "--scenario mine.toml --seed 1");
+    let ended = calm_chaos(&scenario(FAST), "--scenario mine.toml");
     let report = reports(&ended, 0, &json!({}));
     let excused = report["excused"].as_array().unwrap();
     let is_overlap = |violation: &Value| violation["kind"] == "overlap";
