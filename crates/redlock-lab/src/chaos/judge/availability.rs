@@ -13,9 +13,8 @@ const HAND_OVER: Duration = Duration::from_millis(250);
 /// The availability of locks during a run, over all resources.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Availability {
-    /// The share of the run in which locks were available, from 0 to 1, averaged over the
-    /// resources. A lock counts as available while a live client holds it, nobody wants it, or it
-    /// is passing to the next holder.
+    /// The share of the run in which no resource had a gap, from 0 to 1. An average over the
+    /// resources would hide most of an outage, because each client waits for only one lock.
     pub(crate) share: f64,
     /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
     /// client held.
@@ -70,14 +69,12 @@ impl Availability {
                 span(resource, from, until, WAIT);
             }
         }
-        let count = resources.len().max(1);
         let gaps: Vec<AvailabilityGap> = resources
             .into_iter()
             .flat_map(|(resource, changes)| find_gaps(resource, changes))
             .collect();
-        let missing: f64 = gaps.iter().map(|gap| gap.length().as_secs_f64()).sum();
-        let all =
-            Duration::from_nanos(end.saturating_sub(log.began_at)).as_secs_f64() * count as f64;
+        let missing = time_covered_by(&gaps).as_secs_f64();
+        let all = Duration::from_nanos(end.saturating_sub(log.began_at)).as_secs_f64();
         let share = if all > 0.0 { 1.0 - missing / all } else { 0.0 };
         Self { share, gaps }
     }
@@ -89,6 +86,19 @@ impl Availability {
             .max()
             .unwrap_or_default()
     }
+}
+
+/// Returns the time in which at least one of `gaps` lasted.
+fn time_covered_by(gaps: &[AvailabilityGap]) -> Duration {
+    let mut gaps = gaps.to_vec();
+    gaps.sort_unstable_by_key(|gap| gap.from);
+    let mut covered = 0;
+    let mut end = 0;
+    for gap in gaps {
+        covered += gap.until.saturating_sub(gap.from.max(end));
+        end = gap.until.max(end);
+    }
+    Duration::from_nanos(covered)
 }
 
 /// A change in the number of holders or waiters of a resource. Simultaneous changes are sorted in

@@ -354,6 +354,22 @@ fn waiting_for_a_killed_clients_lock_is_reported_as_an_availability_gap() {
     assert_eq!(gaps, [gap(1_000, 1_500), gap(2_500, 3_000)]);
 }
 
+/// The bug: the figure was an average over the locks, so each lock that nobody wanted during an
+/// outage raised it.
+#[test]
+fn availability_is_the_share_of_the_time_in_which_no_lock_has_a_gap() {
+    // Each client waits for a lock of its own. The gaps cover 10 s to 40 s, and 50 s to 56 s.
+    let waits = [(50, 56), (20, 40), (10, 30), (12, 15), (1, 1)];
+    let mut log = run(waits.len());
+    for (client, (asked, from)) in waits.into_iter().enumerate() {
+        let times = [asked, from, from + 1, from + 3].map(|seconds| seconds * 1000);
+        hold(&mut log, client, times, 1);
+        log.clients[client].holds[0].resource = client;
+    }
+    let share = judged(&log).availability.share;
+    assert!((share - 0.4).abs() < 1e-9, "{share}");
+}
+
 #[test]
 fn a_write_after_expiry_is_tallied_as_late_if_accepted_and_as_stale_if_refused() {
     let mut log = run(2);
