@@ -356,6 +356,7 @@ fn usage_errors_are_reported_before_the_run_starts() {
             78,
             "…clients: 2; must be…",
         ),
+        ("--clients 1", 78, "…pass `--clients 2` or more…"),
         ("--image redis", 64, "…needs `--nodes docker`…"),
         ("--seeds 0", 64, "…1..=1000…"),
         ("--max-service-gap 9s", 64, "…need your service…"),
@@ -422,6 +423,24 @@ fn local_node_count_and_quorum_come_from_the_settings_file() {
     assert_ne!(report["counts"]["sections"], 0, "{report:#}");
 }
 
+/// The bugs: a file with the default TTL was silently tested with another, and a run on three nodes
+/// was described as one on five.
+#[test]
+fn settings_that_the_scenario_overrides_are_printed_with_the_flags_that_keep_them() {
+    let scene = Scene::new(1);
+    let urls = [1, 2, 3].map(|port| format!("redis://127.0.0.1:{port}"));
+    scene.write("own.toml", format!("nodes = {urls:?}\nmax_wait = '1s'\n"));
+    let options = "--scenario majority-outage --duration 1s --clients 1 --config own.toml";
+    let flags = "--set max_ttl=20s --set ttl=10s";
+    let ended = calm_chaos(&scene, options);
+    ended.tells(2, &format!("…sets max_ttl=3s, ttl=3s;…`{flags}`…"));
+    let expected = json!({ "about": "A majority of the nodes…", "promise": { "ttl": 3.0 } });
+    reports(&ended, 2, &expected);
+    let ended = calm_chaos(&scene, &format!("{options} {flags}"));
+    reports(&ended, 2, &json!({ "promise": { "ttl": 10.0 } }));
+    assert!(!ended.stderr.contains("--set"), "{ended:?}");
+}
+
 #[test]
 fn faults_in_external_containers_need_confirmation() {
     let chaos = "chaos --set=ttl=9s --set=max_ttl=9s --nodes docker:shop-a,shop-b,shop-c";
@@ -448,6 +467,26 @@ fn containers_of_a_project_are_listed_even_without_confirmation() {
     let options = "--yes --set=ttl=9s --set=max_ttl=9s --nodes compose:shop";
     let listed = "…shop-cache\n…shop-locks\n…--nodes docker:NAME,NAME…";
     with_docker(&Scene::new(1), docker, options).tells(71, listed);
+}
+
+/// The bug: the refusal came only after the containers had started.
+#[test]
+fn clock_faults_are_refused_before_any_container_starts() {
+    let scene = Scene::new(1);
+    for nodes in ["docker --image x", "docker:shop-a,shop-b,shop-c"] {
+        let options = format!("--set=node_timeout=250ms --scenario clock-step --nodes {nodes}");
+        with_docker(&scene, "exit 1", &options).tells(78, "…host's clock; use local nodes…");
+        assert_eq!(scene.read("calls"), "");
+    }
+}
+
+/// The bug: the command needed a settings file that the page did not mention.
+#[test]
+fn the_first_documented_docker_command_needs_no_file() {
+    let mut page = include_str!("../../../../docs/testing.md").lines();
+    let options = page.find_map(|line| line.strip_prefix("redlock chaos "));
+    let options = format!("{} --set=node_timeout=250ms", options.unwrap());
+    with_docker(&Scene::new(1), "exit 1", &options).tells(71, "…starting containers…");
 }
 
 /// A Docker whose containers have the address in the file `address`. With the file `publishes`,

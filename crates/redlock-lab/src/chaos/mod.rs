@@ -107,6 +107,7 @@ async fn run_once(
     scenario.stamping = args.stamping.unwrap_or(scenario.stamping);
     scenario.has_finite_work = args.finite_work;
     check_service_fits(&scenario)?;
+    kind.check_clock_faults(&scenario)?;
     if args.scenario == "service" {
         for dropped in scenario.remove_late_unaimed_faults() {
             report.notice(format_args!("skipped: {dropped}"));
@@ -114,6 +115,9 @@ async fn run_once(
     }
     let builder = settings::combine(args, &kind, &mut scenario);
     let settings = checked(builder.clone())?;
+    if let Some(overrides) = settings::describe_overrides(args, &kind, &scenario, &settings) {
+        report.notice(overrides);
+    }
     if let Some(victims) = describe_container_faults(&kind, &containers, &scenario) {
         if args.yes {
             report.notice(victims.trim_end());

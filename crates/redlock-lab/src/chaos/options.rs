@@ -42,7 +42,7 @@ Examples:
   redlock chaos --nodes docker --image valkey/valkey:9 --seeds 5
   redlock chaos --scenario clocks-in-turn --seed 7 --without clock-step
   redlock chaos --scenario paused-writer --against-plain
-  redlock chaos --min-availability 99 --max-gap 15s
+  redlock chaos --scenario minority-down --min-availability 90 --max-gap 5s
 
 Test your own service, as three processes or as the containers of a Compose project:
   redlock chaos --scenario service --instances 3 \\
@@ -112,7 +112,7 @@ pub struct Args {
     #[arg(long, value_name = "SETTING=VALUE", value_parser = assignment)]
     pub(super) set: Vec<(String, String)>,
     /// Fail if locks were available to the built-in clients for less than this percentage of the
-    /// time.
+    /// time. Any time in which a client waits for a lock without a live holder counts as unavailable.
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     min_availability: Option<f64>,
     /// Fail if a lock was unavailable to the built-in clients for longer than this.
@@ -183,8 +183,8 @@ fn parse_run_duration(text: &str) -> Result<Duration, String> {
 fn after_help_text() -> String {
     let ready = BUILT_IN.map(|(name, _)| name).join(", ");
     after_help(&format!(
-        "{EXAMPLES}\n\nBuilt-in scenarios: {ready}.\nYour own settings override those of a \
-         scenario."
+        "{EXAMPLES}\n\nBuilt-in scenarios: {ready}.\nA scenario changes some defaults, such as the \
+         TTL. Settings that you set explicitly take precedence."
     ))
 }
 

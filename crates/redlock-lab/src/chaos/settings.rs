@@ -1,6 +1,8 @@
 //! The lock settings of a run, combined from the scenario, the file, the environment and the flags.
 
-use redlock_quorum::{NodeOptions, RedlockBuilder};
+use redlock_console::quote;
+use redlock_console::settings::value_of;
+use redlock_quorum::{NodeOptions, RedlockBuilder, Settings};
 
 use super::Args;
 use super::scenario::{self, Scenario};
@@ -19,6 +21,40 @@ pub(super) fn combine(args: &Args, kind: &NodeSource, scenario: &mut Scenario) -
     let settings = &mut scenario.settings;
     settings.retain(|assignment| assignment.setting != "max_ttl");
     placeholder_settings_builder(args, kind, scenario)
+}
+
+/// Describes the settings in which the run differs from the user's own configuration, and how to
+/// keep that configuration. Returns `None` if there are none, or if the user's settings are valid
+/// only together with the scenario's.
+pub(super) fn describe_overrides(
+    args: &Args,
+    kind: &NodeSource,
+    scenario: &Scenario,
+    settings: &Settings,
+) -> Option<String> {
+    let without_settings = Scenario {
+        settings: Vec::new(),
+        ..scenario.clone()
+    };
+    let own = placeholder_settings_builder(args, kind, &without_settings);
+    let own = own.settings().ok()?;
+    let mut overrides = Vec::new();
+    let mut flags = Vec::new();
+    for scenario::SettingAssignment { setting, .. } in &scenario.settings {
+        let value = value_of(settings, setting);
+        let own_value = value_of(&own, setting);
+        if value != own_value && !own_value.is_empty() {
+            overrides.push(format!("{setting}={value}"));
+            flags.push(format!("--set {setting}={}", quote(&own_value)));
+        }
+    }
+    (!overrides.is_empty()).then(|| {
+        format!(
+            "the scenario sets {}; to keep your own values, pass `{}`",
+            overrides.join(", "),
+            flags.join(" ")
+        )
+    })
 }
 
 /// Returns a builder with the clients' settings. It has the right number of nodes but placeholder
@@ -76,7 +112,7 @@ pub(super) fn node_names_from_config(args: &Args) -> Option<Vec<String>> {
 
 /// Returns the settings that were set explicitly, for the report. The node list is omitted because
 /// the report shows it elsewhere. The library masks passwords.
-pub(super) fn explicit_settings(settings: &redlock_quorum::Settings) -> Vec<(String, String)> {
+pub(super) fn explicit_settings(settings: &Settings) -> Vec<(String, String)> {
     let chosen = settings.effective().filter(|(setting, _, place)| {
         **place != redlock_quorum::SettingOrigin::Default && setting.name() != "nodes"
     });

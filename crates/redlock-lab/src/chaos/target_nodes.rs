@@ -100,6 +100,18 @@ impl NodeSource {
         matches!(self, Self::Local | Self::Docker | Self::Image(_))
     }
 
+    fn is_docker(&self) -> bool {
+        matches!(self, Self::Docker | Self::Image(_) | Self::Containers(_))
+    }
+
+    /// Refuses scheduled clock faults for containers, without starting any.
+    pub(crate) fn check_clock_faults(&self, scenario: &Scenario) -> Result<(), Failure> {
+        check_scheduled_faults(scenario, |kind| {
+            let is_of_clock = matches!(kind, FaultKind::Node(nemesis) if is_clock_fault(nemesis));
+            (is_of_clock && self.is_docker()).then(|| Refusal::HostClock.to_string())
+        })
+    }
+
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -194,6 +206,7 @@ impl Targets {
         &self,
         scenario: &mut Scenario,
     ) -> Result<Vec<String>, Failure> {
+        check_scheduled_faults(scenario, |kind| self.why_unsupported(kind))?;
         let without = scenario.without.clone();
         let refused = |fault: &Fault| {
             if without.iter().any(|word| word == fault.name) {
@@ -201,17 +214,6 @@ impl Targets {
             }
             self.why_unsupported(&fault.kind)
         };
-        let refusal = |fault: &Fault| {
-            let reason = refused(fault)?;
-            Some(format!(
-                "{}: nemesis: {:?}; {reason}",
-                fault.position, fault.name
-            ))
-        };
-        let refusals: Vec<String> = scenario.faults.iter().filter_map(refusal).collect();
-        if !refusals.is_empty() {
-            return Err(Failure::Scenario(refusals));
-        }
         let mut dropped = Vec::new();
         if let Some(random) = &mut scenario.random {
             random.faults.retain(|(_, fault)| match refused(fault) {
@@ -317,6 +319,34 @@ impl Targets {
     }
 }
 
+/// Fails with a list of the scheduled faults for which `why_unsupported` gives a reason, except the
+/// excluded ones.
+fn check_scheduled_faults(
+    scenario: &Scenario,
+    why_unsupported: impl Fn(&FaultKind) -> Option<String>,
+) -> Result<(), Failure> {
+    let mut refusals = Vec::new();
+    for fault in &scenario.faults {
+        if !scenario.excludes_fault(fault.name)
+            && let Some(reason) = why_unsupported(&fault.kind)
+        {
+            let Fault { position, name, .. } = fault;
+            refusals.push(format!("{position}: nemesis: {name:?}; {reason}"));
+        }
+    }
+    if refusals.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Scenario(refusals))
+}
+
+fn is_clock_fault(nemesis: &Nemesis) -> bool {
+    matches!(
+        nemesis,
+        Nemesis::ClockStep { .. } | Nemesis::ClockRate { .. }
+    )
+}
+
 /// Applies a fault to a node, on a blocking thread.
 pub(crate) async fn apply_node_fault(
     targets: &Arc<Targets>,
@@ -339,11 +369,7 @@ pub(crate) async fn heal_node_fault(
 pub(crate) async fn relocate_node(targets: &Arc<Targets>, node: usize) -> Result<(), String> {
     // Healing a kill starts the container unless it runs, and then waits for it at its address.
     let kill = Nemesis::Kill { data: Data::Kept };
-    let is_container = matches!(
-        targets.source,
-        NodeSource::Docker | NodeSource::Image(_) | NodeSource::Containers(_)
-    );
-    if !is_container || targets.nodes().check(&kill).is_err() {
+    if !targets.source.is_docker() || targets.nodes().check(&kill).is_err() {
         return Ok(());
     }
     heal_node_fault(targets, node, kill).await
@@ -460,13 +486,7 @@ fn start_local_cluster(scenario: &Scenario) -> Result<LocalCluster, ClusterError
     let builder = LocalCluster::builder()
         .nodes(scenario.nodes.len())
         .durability(scenario.durability);
-    let is_clock = |nemesis: &Nemesis| {
-        matches!(
-            nemesis,
-            Nemesis::ClockStep { .. } | Nemesis::ClockRate { .. }
-        )
-    };
-    if !node_and_network_faults(scenario).any(|nemesis| is_clock(&nemesis)) {
+    if !node_and_network_faults(scenario).any(|nemesis| is_clock_fault(&nemesis)) {
         return builder.start();
     }
     match builder.clone().adjustable_clocks().start() {

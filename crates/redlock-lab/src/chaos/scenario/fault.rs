@@ -299,6 +299,23 @@ pub(super) struct FaultLimits<'a> {
     pub(super) end: Duration,
 }
 
+impl FaultLimits<'_> {
+    /// Parses a count of clients. The error for too large a count names `--clients`, because users
+    /// cannot edit a built-in scenario.
+    pub(super) fn parse_client_count(self, value: &DeValue<'_>) -> Result<VictimCount, String> {
+        let count = VictimCount::parse(value, super::CLIENTS_MAX)?;
+        if let VictimCount::Number(needed) = count
+            && needed > self.clients
+        {
+            return Err(format!(
+                "must be at most the number of clients, which is {}; pass `--clients {needed}` or more",
+                self.clients
+            ));
+        }
+        Ok(count)
+    }
+}
+
 /// Parses one `[[fault]]` table.
 pub(super) fn read_scheduled_fault(
     mut fields: TableReader<'_, '_>,
@@ -352,9 +369,9 @@ fn read_fault(
     let nodes = |value: &DeValue<'_>| Victims::parse(value, limits.nodes);
     let reach = match kind {
         FaultKind::Client(_) if aim.is_some() => Victims::Drawn(one),
-        FaultKind::Client(_) => Victims::Drawn(fields.read_or_default("clients", one, |value| {
-            VictimCount::parse(value, limits.clients)
-        })),
+        FaultKind::Client(_) => Victims::Drawn(
+            fields.read_or_default("clients", one, |value| limits.parse_client_count(value)),
+        ),
         FaultKind::Command(_) => fields.read_or_default("nodes", Victims::Unknown, nodes),
         FaultKind::Node(_) | FaultKind::Route { .. } => {
             fields.read_or_default("nodes", Victims::Drawn(one), nodes)
@@ -456,8 +473,7 @@ fn read_parameters(
                 Link::Open | Link::Cut | Link::Reset => {}
             }
             let link = *link;
-            let clients =
-                fields.read_optional("clients", |value| VictimCount::parse(value, limits.clients));
+            let clients = fields.read_optional("clients", |value| limits.parse_client_count(value));
             match clients {
                 Some((clients, _)) => return FaultKind::Route { clients, link },
                 // A cut for all clients becomes `Nemesis::Cut`, which Docker nodes can apply

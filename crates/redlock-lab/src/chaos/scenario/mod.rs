@@ -485,7 +485,7 @@ fn read_random_faults(
         VictimCount::parse(value, limits.nodes.len())
     });
     let clients = fields.read_or_default("clients", VictimCount::Number(1), |value| {
-        VictimCount::parse(value, limits.clients)
+        limits.parse_client_count(value)
     });
     let tables = fields.read_table_array("fault", "");
     if tables.is_empty() {

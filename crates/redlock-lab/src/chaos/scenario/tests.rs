@@ -63,7 +63,7 @@ fn scenario_errors_have_a_cause_and_a_location() {
         ),
         (
             "[[fault]]\nnemesis = \"kill-client\"\nfor = \"1s\"\nclients = 9",
-            "between 1 and 8",
+            "must be at most the number of clients, which is 8; pass `--clients 9` or more",
         ),
         (
             "[[fault]]\nnemesis = \"pause\"\nat = \"8s\"\nfor = \"1s\"",
