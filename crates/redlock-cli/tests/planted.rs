@@ -79,6 +79,29 @@ fn without_the_drift_margin_a_fast_clock_allows_two_holders() {
 }
 
 #[test]
+fn the_documented_pair_of_runs_tells_too_small_a_drift_from_a_sufficient_one() {
+    let page = include_str!("../../../docs/chaos.md");
+    let (_, section) = page.split_once("`drift.toml`:\n\n```toml\n").unwrap();
+    let (scenario, rest) = section.split_once("```").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("drift.toml"), scenario).unwrap();
+    let mut commands = rest
+        .lines()
+        .filter_map(|line| line.strip_prefix("redlock "));
+    for (code, has_overlap) in [(1, true), (0, false)] {
+        let (arguments, _) = commands.next().unwrap().split_once('#').unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_redlock"))
+            .args(arguments.split_whitespace())
+            .current_dir(&directory)
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let verdict = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(verdict.contains("both held"), has_overlap, "{verdict}");
+    }
+}
+
+#[test]
 fn without_rollback_of_failed_attempts_chaos_finds_leftover_keys() {
     assert_found("no-rollback", "key_left");
 }
