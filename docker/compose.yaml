@@ -8,7 +8,8 @@
 #   REDLOCK_NODE_PORTS   first digits of the ports on 127.0.0.1, for machines that cannot reach the containers'
 #                        addresses; by default 1700, so node 1 is 127.0.0.1:17001
 #
-# New nodes vote after 22 s, and at once after `redlock init`, or for clients with `dangerous_no_locks_on_new_nodes = true`.
+# New nodes vote after 22 s, and at once after `redlock init`. For tests only, `dangerous_no_locks_on_new_nodes = true`
+# also skips that wait: one client with it can lift the restart protection for all clients of that database.
 #
 # Durable nodes start by default. `--profile volatile` starts the same five without persistence, on ports that end in 6
 # to 9 and 0. Clients need the restart guard for these, because a restart loses their locks.
