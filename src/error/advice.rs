@@ -128,9 +128,9 @@ impl FailureCause {
                  -n`, or LimitNOFILE= in a systemd unit."
             }
             Self::ClosedAtOnce => {
-                "If the server keeps crashing, read the end of its log: the disk may be full. If \
-                 it is a proxy, connect to the server behind it, because a proxy cannot be a \
-                 node. With TLS, the server may also have reached its limit of clients; in that \
+                "If the address is a TCP proxy or a sidecar, check that the server behind it is \
+                 running. If the server keeps crashing, read the end of its log: the disk may be \
+                 full. With TLS, the server may also have reached its limit of clients; in that \
                  case, raise maxclients."
             }
             Self::Busy => {
@@ -153,8 +153,8 @@ impl FailureCause {
             Self::UnknownCommand => {
                 "Remove rename-command from redis.conf, and restart the server. On a shared \
                  server, save the application data first, and use ACL rules to keep the command \
-                 from other users. If it is a proxy, connect to the server behind it, because a \
-                 proxy cannot be a node."
+                 from other users. If it is a proxy, switch it to TCP mode, or connect to the \
+                 server behind it."
             }
         }
     }
@@ -193,7 +193,8 @@ impl NodeFailure {
         match self {
             Self::Connecting | Self::ConnectionLost { .. } => {
                 "Run `redlock doctor` in a few seconds. If the failure persists, read the end of \
-                 the server's log."
+                 the server's log. If the server is only slow, raise connect_timeout and \
+                 node_timeout."
             }
             Self::Unreachable { .. } => {
                 "Check the node's host name and port, and check that neither DNS nor a firewall \
@@ -215,7 +216,7 @@ impl NodeFailure {
             }
             Self::File { .. } => {
                 "Fix the file. No restart is needed, because the client reads it again for every \
-                 connection."
+                 connection. If reading is only slow, raise connect_timeout."
             }
             Self::Credentials { .. } => {
                 "The program's credentials provider has failed or timed out. Fix the provider; \
@@ -225,13 +226,14 @@ impl NodeFailure {
             Self::Sentinel { .. } => {
                 "Check that the node's sentinels are running, and that `SENTINEL MASTERS` lists \
                  the service name from the node's URL. If they refuse the login, set \
-                 sentinel_password."
+                 sentinel_password. If connecting to them is only slow, raise connect_timeout."
             }
             Self::Cluster { .. } => {
                 "Check that the cluster's members are running, and that this machine can reach \
                  the addresses that `CLUSTER NODES` lists. To change those addresses, set \
                  cluster-announce-ip, cluster-announce-port or cluster-announce-hostname. Remove \
-                 members that no longer exist with `CLUSTER FORGET`."
+                 members that no longer exist with `CLUSTER FORGET`. If connecting to the members \
+                 is only slow, raise connect_timeout."
             }
             Self::Permission { .. } => {
                 "Grant the missing permission to the Redis user. The complete ACL rule is in \

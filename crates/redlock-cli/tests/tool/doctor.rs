@@ -427,12 +427,12 @@ fn a_connection_closed_at_the_first_command_is_blamed_on_a_proxy_not_a_firewall(
     let ended = scene.run(&format!("doctor --sample=0s {node}"));
     ended.prints(
         69,
-        "…closed the connection at the first command…If it is a proxy…",
+        "…closed the connection at the first command…TCP proxy or a sidecar…",
     );
     assert!(!ended.stdout.contains("firewall"), "{ended:?}");
     scene
         .run(&format!("run --no-wait {node} k -- true"))
-        .tells(69, "…If it is a proxy…");
+        .tells(69, "…TCP proxy or a sidecar…");
 }
 
 /// The bug: the advice for a Unix socket was about ports and firewalls, and the message about a
