@@ -20,6 +20,10 @@ use crate::types::sync::Mutex;
 /// firewall may drop all packets to the first address. The value is from RFC 8305.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
+/// How long an answer is kept if a caller has given up waiting for it. That covers the caller's
+/// backoff. If every lookup outlasts the connect timeout, no attempt would get an answer otherwise.
+const LATE_ANSWER_LIFETIME: Duration = Duration::from_secs(3);
+
 /// Resolves a host, which may be a name or a literal IP address.
 pub(super) async fn resolve_host(host: &str) -> io::Result<Vec<IpAddr>> {
     match host.parse() {
@@ -31,7 +35,7 @@ pub(super) async fn resolve_host(host: &str) -> io::Result<Vec<IpAddr>> {
 /// The failure of a connection attempt that has timed out after `limit`, if the lookup of `host` is
 /// still in progress.
 pub(super) fn lookup_timeout(host: &str, limit: Duration) -> Option<NodeFailure> {
-    let is_pending = PENDING_LOOKUPS.lock().contains_key(host);
+    let is_pending = PENDING_LOOKUPS.lock().get(host)?.answer.borrow().is_none();
     is_pending.then(|| lookup_failure(host, format_args!("took longer than {limit:?}")))
 }
 
@@ -66,9 +70,16 @@ type LookupResult = Result<Vec<IpAddr>, (io::ErrorKind, String)>;
 
 /// The DNS lookups in progress in this process, by host, so that connection attempts can share
 /// them. A lookup blocks a thread and cannot be cancelled. Without sharing, each attempt would add
-/// a thread while DNS is unresponsive.
-static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<String, watch::Receiver<Option<LookupResult>>>>> =
-    LazyLock::new(Mutex::default);
+/// a thread while DNS is unresponsive. A [late answer](LATE_ANSWER_LIFETIME) stays a little longer.
+static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<String, Lookup>>> = LazyLock::new(Mutex::default);
+
+/// A lookup that callers share. Each caller has a receiver of the answer while it waits.
+#[derive(Clone, Default)]
+struct Lookup {
+    answer: watch::Sender<Option<LookupResult>>,
+    /// The number of callers so far, including those that have given up.
+    callers: usize,
+}
 
 /// Resolves a host name on a separate thread. Concurrent calls for the same host share one lookup.
 /// Cancel safe.
@@ -76,26 +87,20 @@ async fn shared_lookup(
     host: &str,
     resolve: fn(&str) -> io::Result<Vec<IpAddr>>,
 ) -> io::Result<Vec<IpAddr>> {
-    let (sender, mut answer) = {
+    let (is_first, mut answer) = {
         let mut under_way = PENDING_LOOKUPS.lock();
-        match under_way.get(host) {
-            Some(answer) => (None, answer.clone()),
-            None => {
-                let (sender, answer) = watch::channel(None);
-                under_way.insert(host.to_owned(), answer.clone());
-                (Some(sender), answer)
-            }
-        }
+        let lookup = under_way.entry(host.to_owned()).or_default();
+        lookup.callers += 1;
+        (lookup.callers == 1, lookup.answer.subscribe())
     };
-    if let Some(sender) = sender {
+    if is_first {
         let look_up = LookupGuard(host.to_owned());
         // Use a plain thread, because tokio would panic if the OS refuses to create another one.
         thread::Builder::new()
             .name("look-up".to_owned())
             .spawn(move || {
                 let found = resolve(&look_up.0).map_err(|error| (error.kind(), error.to_string()));
-                drop(look_up);
-                sender.send_replace(Some(found));
+                look_up.finish(found);
             })?;
     }
     let found = answer
@@ -111,6 +116,21 @@ async fn shared_lookup(
 
 /// Removes a host's entry from `PENDING_LOOKUPS` on drop, even if the lookup thread fails to start.
 struct LookupGuard(String);
+
+impl LookupGuard {
+    /// Passes the result to the callers. Blocks the thread while a late answer is kept.
+    fn finish(self, found: LookupResult) {
+        let Lookup { answer, callers } = PENDING_LOOKUPS.lock()[&self.0].clone();
+        if found.is_ok() && answer.receiver_count() < callers {
+            answer.send_replace(Some(found));
+            thread::sleep(LATE_ANSWER_LIFETIME);
+        } else {
+            // Remove the entry first, so that a caller's next lookup is a new one.
+            drop(self);
+            answer.send_replace(Some(found));
+        }
+    }
+}
 
 impl Drop for LookupGuard {
     fn drop(&mut self) {

@@ -1,5 +1,7 @@
+use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use futures::FutureExt as _;
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 
@@ -69,4 +71,32 @@ async fn lookups_of_one_host_do_not_overlap() {
             .is_err()
     );
     assert!(!PENDING_LOOKUPS.lock().contains_key("refused.test"));
+}
+
+/// With a dead name server, every lookup outlasts its connection attempt. The bug: the answer
+/// arrived during the backoff and was discarded, so the client never connected.
+#[tokio::test]
+async fn only_a_late_answer_is_kept_and_only_for_a_while() {
+    const HOST: &str = "slow.test";
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
+    static GIVEN_UP: Barrier = Barrier::new(2);
+    let fast = |_: &str| Ok(vec![IpAddr::from([127, 0, 0, 1])]);
+    let slow = |_: &str| {
+        GIVEN_UP.wait();
+        Ok(vec![IpAddr::from([127, 0, 0, 2])])
+    };
+    let current = shared_lookup(HOST, fast).await.unwrap();
+    assert!(shared_lookup(HOST, slow).now_or_never().is_none());
+    GIVEN_UP.wait();
+    while lookup_timeout(HOST, Duration::ZERO).is_some() {
+        thread::yield_now();
+    }
+    assert_ne!(shared_lookup(HOST, fast).await.unwrap(), current);
+    let expiring = async {
+        while shared_lookup(HOST, fast).await.unwrap() != current {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let limit = LATE_ANSWER_LIFETIME * 10;
+    tokio::time::timeout(limit, expiring).await.unwrap();
 }
