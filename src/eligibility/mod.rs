@@ -137,6 +137,11 @@ impl EligibilityTracker {
         let _without_warnings = self.update(|state| state.handle_record_lost(node, lost));
     }
 
+    /// See [`EligibilityState::confirm_moved_name`].
+    pub(crate) fn confirm_moved_name(&self, node: NodeId, id: &str, now: Moment) -> bool {
+        self.state.lock().confirm_moved_name(node, id, now)
+    }
+
     /// Triggers an observation of all nodes.
     pub(crate) fn observe_all(&self) {
         let _without_warnings = self.update(EligibilityState::observe_all);

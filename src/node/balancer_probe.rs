@@ -122,7 +122,7 @@ impl Dialer {
     /// `id`; `None` if the connection or the request fails.
     async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
         let dialed = self.dial(login).await.ok()?;
-        let is_another = !has_record_id(&dialed.connection, id).await?;
+        let is_another = read_record_id(&dialed.connection).await?.as_deref() != Some(id);
         if is_another && !self.config.is_read_only {
             store_probe_state(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         }
@@ -130,13 +130,16 @@ impl Dialer {
     }
 }
 
-/// Whether the server's node record has the id `id`; `None` if the request fails.
-pub(super) async fn has_record_id(connection: &Multiplexer, id: &str) -> Option<bool> {
+/// Reads the id of the server's node record, if it has one; `None` if the request fails.
+pub(super) async fn read_record_id(connection: &Multiplexer) -> Option<Option<String>> {
     let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD_KEY));
     let Ok(Value::Array(ids)) = connection.request(&ask.arg("id")).await else {
         return None;
     };
-    Some(matches!(&ids[..], [Value::BulkString(found)] if found == id.as_bytes()))
+    Some(
+        ids.first()
+            .and_then(|id| redis::from_redis_value_ref(id).ok()),
+    )
 }
 
 /// The key with the state of the probe of `address`. A server can have several addresses, and a

@@ -5,7 +5,8 @@
 
 use std::future::pending;
 
-use super::balancer_probe::has_record_id;
+use super::NodeContext;
+use super::balancer_probe::read_record_id;
 use super::connection::Pipeline;
 use super::dial::Dialer;
 use super::established_connection::Link;
@@ -21,11 +22,13 @@ const IDENTIFY_FACTOR: u32 = 4;
 /// The server at a new address of the name, compared with the connected one.
 enum Identified {
     SameServer,
-    AnotherMaster,
+    /// Another master that clients have used, with the id of its record.
+    AnotherMaster(String),
 }
 
 impl Dialer {
-    /// Waits until the host name of `link` leads to another master, and returns that as a failure.
+    /// Waits until the host name of `link` leads to another master that the client should follow,
+    /// and returns that as a failure.
     ///
     /// A new address alone is no reason to reconnect: a name may rotate among the addresses of one
     /// server, or point to no server at all. A temporary connection finds out which is the case.
@@ -51,7 +54,13 @@ impl Dialer {
                         peer.add_address(address);
                         break;
                     }
-                    Ok(Some(Identified::AnotherMaster)) => {
+                    Ok(Some(Identified::AnotherMaster(id))) => {
+                        let NodeContext {
+                            tracker, node, env, ..
+                        } = &*self.config;
+                        if !tracker.confirm_moved_name(*node, &id, env.now()) {
+                            continue;
+                        }
                         let detail = format!(
                             "its host name now leads to another server, at {address}; reconnecting"
                         );
@@ -64,7 +73,7 @@ impl Dialer {
     }
 
     /// Compares the server behind `connector` with that of `link`. Returns `None` if the former is
-    /// unreachable or could not vote.
+    /// unreachable, could not vote, or is a master that no client has used.
     async fn identify(&self, link: &Link, connector: &Tcp, login: &Login) -> Option<Identified> {
         let dialed = self.negotiate_protocol(connector, login).await.ok()?;
         let mut pipeline = Pipeline::default();
@@ -72,19 +81,19 @@ impl Dialer {
         let replies = dialed.connection.request_all(pipeline).await.ok()?;
         let facts = NodeFacts::parse(replies).ok()?;
         facts.check_can_vote().ok()?;
+        let id = read_record_id(&dialed.connection).await?;
         let is_same = match (link.facts.identity(), facts.identity()) {
             (Some(ours), Some(theirs)) => ours.process == theirs.process,
             // Without an identity, only the record tells two servers apart.
             (None, _) | (_, None) => {
                 let context = &self.config;
-                let id = (context.tracker).read(|known| known.record_id(context.node).to_owned());
-                has_record_id(&dialed.connection, &id).await?
+                (context.tracker).read(|known| id.as_deref() == Some(known.record_id(context.node)))
             }
         };
         Some(if is_same {
             Identified::SameServer
         } else {
-            Identified::AnotherMaster
+            Identified::AnotherMaster(id?)
         })
     }
 }

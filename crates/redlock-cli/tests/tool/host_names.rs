@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use rustix::process::Signal;
+
 use crate::incidents::documented;
 use crate::support::{Running, Scene, assert_like, eventually, report_skipped};
 
@@ -60,26 +62,39 @@ fn pipe(mut from: TcpStream, mut to: TcpStream) {
 }
 
 /// A holder connects while the name `stale` leads to an unrelated server. Then DNS corrects that
-/// name, gives `rotating` a second address of the same server, points `dead` at no server, and
-/// forgets `lost`. The bug: the holder stayed on the unrelated server.
+/// name, gives `rotating` a second address of the same server, points `dead` at no server, forgets
+/// `lost`, and points `empty` and `foreign` at an unused server and at another deployment. The bugs:
+/// the holder stayed on the unrelated server; or it followed the last two names as well, and shut
+/// out the clients with correct DNS.
 #[test]
-fn a_holder_follows_a_name_only_if_it_leads_to_another_server() {
-    let Some(scene) = scene_with(6) else { return };
+fn a_holder_follows_a_name_only_to_another_server_of_its_deployment() {
+    let Some(scene) = scene_with(9) else { return };
     let port = |node| scene.cluster.port(node);
-    forward("127.0.0.2", port(0), port(5));
+    forward("127.0.0.2", port(0), port(6));
     let second_address = forward("127.0.0.2", port(1), port(1));
-    let names = ["stale", "rotating", "dead", "lost", "fixed"];
-    let urls = (0..5).map(|node| format!("--node=redis://{}:{} ", names[node], port(node)));
+    let strangers = [4, 5].map(|node| forward("127.0.0.2", port(node), port(node + 3)));
+    for nodes in [&[0, 1, 2, 3, 4, 5][..], &[8]] {
+        let earlier = scene.start(&format!("run {} earlier -- sleep 600", scene.nodes(nodes)));
+        scene.have("earlier", nodes);
+        earlier.end(Signal::TERM, 143);
+    }
+    let names = ["stale", "rotating", "dead", "lost", "empty", "foreign"];
+    let urls = (0..6).map(|node| format!("--node=redis://{}:{} ", names[node], port(node)));
     let urls: String = urls.collect();
-    let before = "127.0.0.2 stale\n127.0.0.1 rotating dead lost fixed\n";
+    let before = "127.0.0.2 stale\n127.0.0.1 rotating dead lost empty foreign\n";
     scene.write("hosts", before);
     let mut holder = start(&scene, &format!("run -v {urls} job -- sleep 600"));
-    scene.have("job", &[5, 1, 2, 3, 4]);
+    scene.have("job", &[6, 1, 2, 3, 4, 5]);
 
-    let after = "127.0.0.1 stale fixed\n127.0.0.2 rotating dead\n";
+    let after = "127.0.0.1 stale\n127.0.0.2 rotating dead empty foreign\n";
     scene.write("hosts", after);
     let connections = || second_address.load(Ordering::Relaxed);
     eventually("the second address is tried", || connections() > 0);
+    eventually("the other servers are tried", || {
+        strangers
+            .iter()
+            .all(|count| count.load(Ordering::Relaxed) > 0)
+    });
     scene.have("job", &[0]);
     assert_eq!(connections(), 1);
     let log = holder.stderr();

@@ -41,6 +41,10 @@ use crate::types::{Eviction, Moment, NodeId};
 /// them therefore soon find nothing left to write.
 pub const WRITE_TRIES_MAX: u8 = 32;
 
+/// How long a host name counts as moved. A name that stays moved is reported again every 20 s, plus
+/// the time that its lookups take.
+const MOVED_NAME_VALIDITY: Duration = Duration::from_secs(45);
+
 /// The eligibility state of one client.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(PartialEq, Hash))]
@@ -52,6 +56,8 @@ pub struct EligibilityState {
     /// The history of each node's address.
     probes: Box<[ProbeHistory]>,
     connections: BTreeMap<ConnectionId, Connection>,
+    /// When the host name of a node was last found to lead to another server with a record.
+    moved_names: BTreeMap<NodeId, Moment>,
 }
 
 #[derive(Clone, Debug)]
@@ -104,6 +110,7 @@ impl EligibilityState {
             clock_guard,
             probes: vec![ProbeHistory::default(); settings.quorum.node_count()].into(),
             connections: BTreeMap::new(),
+            moved_names: BTreeMap::new(),
         }
     }
 
@@ -204,6 +211,24 @@ impl EligibilityState {
         connection.observe_if_due();
         self.connections.insert(id, connection);
         effects
+    }
+
+    /// Notes that the host name of `node` leads to another master, whose record has the id `id`.
+    /// Returns whether the client should leave its working connection for that server.
+    ///
+    /// A client that moves keeps the priority of its node list, so a wrong move would shut out the
+    /// clients whose DNS is correct. Another node must therefore know `id`. That is not required if
+    /// the names of all connected nodes have moved, because the client would otherwise stay apart
+    /// from all new clients for good.
+    pub fn confirm_moved_name(&mut self, node: NodeId, id: &str, now: Moment) -> bool {
+        self.moved_names.insert(node, now);
+        let is_known = (self.snapshot.observed_views())
+            .any(|(other, view)| other != node && view.record.peers.contains_key(id));
+        let have_all_moved = self.snapshot.connected_views().all(|(other, _)| {
+            let moved_at = self.moved_names.get(&other);
+            moved_at.is_some_and(|at| at.until(now) <= MOVED_NAME_VALIDITY)
+        });
+        is_known || have_all_moved
     }
 
     /// Handles a reading of a node's clock, which comes with every grant. The caller must publish
@@ -467,5 +492,7 @@ impl Connection {
 mod conflict_tests;
 #[cfg(test)]
 mod lost_writes_tests;
+#[cfg(test)]
+mod name_tests;
 #[cfg(test)]
 mod tests;
