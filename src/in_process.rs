@@ -17,7 +17,7 @@ use crate::clock::{MONOTONIC_OFFSET_NANOS, SystemEnv, TokioTimer};
 use crate::config::{NodeUrl, RedlockBuilder, check_runtime};
 use crate::error::{NodeFailure, SettingsError};
 use crate::group::Network;
-use crate::node::{Connector, OpenedStream, Stream, register_stand_ins};
+use crate::node::{Accepted, Connector, Stream, register_stand_ins};
 use crate::types::sync::Mutex;
 use crate::types::{Env, Moment, Timer};
 
@@ -308,7 +308,7 @@ struct PipeConnector {
 }
 
 impl Connector for PipeConnector {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         async {
             let mut id = None;
             if !self.cluster.conditions.borrow().is_down {

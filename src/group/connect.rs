@@ -212,8 +212,6 @@ fn build_transport(transport: &config::Transport, limit: Duration) -> node::Tran
                 config,
                 server_name: server_name.clone(),
                 verifies_server: files.verifies_server(),
-                // Divide first to avoid an overflow: `connect_timeout` may be `Duration::MAX`.
-                limit: limit / 4 * 3,
             })
         }
     }

@@ -1,6 +1,7 @@
 //! The dialer, which opens a connection to a node and logs in.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::try_join;
 use redis::ProtocolVersion;
@@ -12,7 +13,8 @@ use super::provider_timeout::{ProviderTimeout, no_credentials_within};
 use super::reconnect::PeerResponse;
 use super::server_facts::not_standalone_failure;
 use super::transport::{
-    Certificate, ClusterMemberAction, Connector, NamedPeer, OpenedStream, TaggedStream, log_in,
+    Accepted, Certificate, ClusterMemberAction, Connector, NamedPeer, OpenedStream, TaggedStream,
+    log_in,
 };
 use super::{NodeContext, classify_errors};
 use crate::error::{FailureCause, NodeFailure};
@@ -29,6 +31,8 @@ pub(super) struct Dialer {
     pub(super) config: Arc<NodeContext>,
     /// The step that the latest connection attempt has reached.
     pub(super) step: Mutex<ConnectStep>,
+    /// Whether the latest connection has been [accepted for TLS](Accepted::Tls).
+    is_tls: AtomicBool,
     pub(super) provider_timeout: ProviderTimeout,
 }
 
@@ -37,6 +41,7 @@ pub(super) struct Dialer {
 pub(super) enum ConnectStep {
     Credentials,
     Connection,
+    Tls,
     Greeting,
     /// The replies to the rest of the handshake, beginning with the first observation.
     Observation,
@@ -57,6 +62,7 @@ impl Dialer {
         Self {
             config,
             step: Mutex::new(ConnectStep::Credentials),
+            is_tls: AtomicBool::new(false),
             provider_timeout: ProviderTimeout::default(),
         }
     }
@@ -74,9 +80,16 @@ impl Dialer {
     /// Whether a server has responded to the latest connection attempt.
     pub(super) fn peer_response(&self) -> PeerResponse {
         match *self.step.lock() {
-            ConnectStep::Credentials | ConnectStep::Connection => PeerResponse::Silent,
+            ConnectStep::Credentials | ConnectStep::Connection | ConnectStep::Tls => {
+                PeerResponse::Silent
+            }
             ConnectStep::Greeting | ConnectStep::Observation => PeerResponse::Answered,
         }
+    }
+
+    /// Whether the latest connection attempt has reached a server with TLS.
+    pub(super) fn has_reached_tls(&self) -> bool {
+        self.is_tls.load(Ordering::Relaxed)
     }
 
     /// The failure to report when the attempt that started at `began` exceeds the connect timeout.
@@ -93,12 +106,30 @@ impl Dialer {
                 Some(failure) => return failure,
                 None => format!("{} {limit:?}", FailureCause::NoConnection),
             },
+            // A server without TLS never replies: it keeps waiting for the rest of a command.
+            ConnectStep::Tls => {
+                let cause = FailureCause::NoGreeting;
+                return self.name_master(classify_errors::unreachable(format_args!(
+                    "{cause} {limit:?} of connecting; if it does not speak TLS, use redis://"
+                )));
+            }
             ConnectStep::Greeting => {
                 format!("{} {limit:?} of connecting", FailureCause::NoGreeting)
             }
             ConnectStep::Observation => format!("{} {limit:?}", FailureCause::TooSlow),
         };
         classify_errors::unreachable(detail)
+    }
+
+    /// Adds the address of an unreachable master to `failure`, if discovery chose that master. The
+    /// node's name then shows only a voter's address.
+    fn name_master(&self, failure: NodeFailure) -> NodeFailure {
+        match (failure, self.config.connector.discovered_address()) {
+            (NodeFailure::Unreachable { detail }, Some(master)) => {
+                classify_errors::unreachable(format!("{detail}, at the current master {master}"))
+            }
+            (failure, _) => failure,
+        }
     }
 
     /// Awaits a handshake step, but fails as soon as discovery names another master. A hung server
@@ -173,8 +204,7 @@ impl Dialer {
         protocol: ProtocolVersion,
         login: &Login,
     ) -> Result<LoggedInConnection, NodeFailure> {
-        self.set_step(ConnectStep::Connection);
-        let opened = connector.connect().await;
+        let opened = self.open_stream(connector).await;
         // A TLS failure also shows that a server has responded.
         if let Ok(_) | Err(NodeFailure::Tls { .. }) = opened {
             self.set_step(ConnectStep::Greeting);
@@ -183,7 +213,7 @@ impl Dialer {
             stream,
             certificates,
             peer,
-        } = opened?;
+        } = opened.map_err(|failure| self.name_master(failure))?;
         let mut stream = MonitoredStream::new(stream);
         let greeting = log_in(&mut stream, protocol, login, self.config.db);
         let is_member = self.abort_if_master_changes(greeting).await;
@@ -205,5 +235,18 @@ impl Dialer {
             protocol,
             is_cluster_member: is_member,
         })
+    }
+
+    async fn open_stream(&self, connector: &dyn Connector) -> Result<OpenedStream, NodeFailure> {
+        self.set_step(ConnectStep::Connection);
+        self.is_tls.store(false, Ordering::Relaxed);
+        match connector.connect().await? {
+            Accepted::Open(opened) => Ok(opened),
+            Accepted::Tls(handshake) => {
+                self.set_step(ConnectStep::Tls);
+                self.is_tls.store(true, Ordering::Relaxed);
+                self.abort_if_master_changes(handshake).await
+            }
+        }
     }
 }

@@ -30,15 +30,20 @@ pub(super) const WHOLE_HANDSHAKE_FACTOR: u32 = 30;
 /// the attempt is abandoned, because the address may lead to a healthy server by now. The limit
 /// doubles after a timeout: the server may only be overloaded, and each new attempt adds to its
 /// load.
-#[derive(Debug)]
+///
+/// With TLS, the limit can reach that of the whole handshake. A server computes a signature even
+/// for an abandoned connection, so it never catches up with clients that leave before their turn.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct HandshakeTimeout {
     factor: u32,
+    tls_factor: u32,
 }
 
 impl Default for HandshakeTimeout {
     fn default() -> Self {
         Self {
             factor: HANDSHAKE_FACTOR_MIN,
+            tls_factor: HANDSHAKE_FACTOR_MIN,
         }
     }
 }
@@ -46,6 +51,21 @@ impl Default for HandshakeTimeout {
 impl HandshakeTimeout {
     pub(super) fn duration(&self, connect_timeout: Duration) -> Duration {
         connect_timeout.saturating_mul(self.factor)
+    }
+
+    pub(super) fn duration_with_tls(&self, connect_timeout: Duration) -> Duration {
+        connect_timeout.saturating_mul(self.factor.max(self.tls_factor))
+    }
+
+    /// Records that an attempt has reached no server. When the server returns, all its clients
+    /// connect at once, so it is much more likely to be slow than hung.
+    pub(super) fn handle_unreachable(&mut self) {
+        self.tls_factor = WHOLE_HANDSHAKE_FACTOR;
+    }
+
+    /// Records that a TLS handshake has outlasted the connect timeout.
+    pub(super) fn handle_slow_tls(&mut self) {
+        self.tls_factor = (self.tls_factor * 2).min(WHOLE_HANDSHAKE_FACTOR);
     }
 
     pub(super) fn double(&mut self) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _};
 use redis::Value;
 
-use super::connector::{ClusterMemberAction, Connector, OpenedStream};
+use super::connector::{Accepted, ClusterMemberAction, Connector};
 use super::hash_tag::SLOT;
 use super::login::{AsyncSupplier, send_request};
 use super::master_discovery::{
@@ -62,7 +62,7 @@ impl DirectOrCluster {
 
     /// Connects to the master of our slot. The server at the configured address supplies the list
     /// of members. If that server does not reply, the previous list is used.
-    async fn connect_to_master(&self) -> Result<OpenedStream, NodeFailure> {
+    async fn connect_to_master(&self) -> Result<Accepted, NodeFailure> {
         // Try `CLUSTER SLOTS` again: the permission may have been granted in the meantime.
         let may_ask_where = &self.cluster.voters.may_query_slots;
         may_ask_where.store(true, Ordering::Relaxed);
@@ -82,12 +82,15 @@ impl DirectOrCluster {
             Err(failure) if !self.cluster.has_voters() => return Err(failure),
             Err(_) => {}
         }
-        self.cluster.connect().await
+        // The TLS handshake gets only the connect timeout. The master is also a voter, so watching
+        // for a failover during a slow handshake would send it a further handshake with each poll.
+        let accepted = self.cluster.connect().await?;
+        accepted.open().await.map(Accepted::Open)
     }
 }
 
 impl Connector for DirectOrCluster {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         if self.is_cluster.load(Ordering::Relaxed) {
             self.connect_to_master().boxed()
         } else {

@@ -12,6 +12,33 @@ use crate::error::NodeFailure;
 use crate::node::connection::Stream;
 use crate::types::Login;
 
+/// A connection that a server has accepted.
+pub(crate) enum Accepted {
+    Open(OpenedStream),
+    /// The TLS handshake is still to be done. It has no timeout of its own.
+    #[cfg_attr(
+        not(any(test, feature = "tls")),
+        expect(dead_code, reason = "needs TLS")
+    )]
+    Tls(BoxFuture<'static, Result<OpenedStream, NodeFailure>>),
+}
+
+impl Accepted {
+    /// Performs the TLS handshake, if there is one.
+    pub(crate) async fn open(self) -> Result<OpenedStream, NodeFailure> {
+        match self {
+            Self::Open(opened) => Ok(opened),
+            Self::Tls(handshake) => handshake.await,
+        }
+    }
+}
+
+impl<S: Stream + 'static> From<S> for Accepted {
+    fn from(stream: S) -> Self {
+        Self::Open(stream.into())
+    }
+}
+
 /// A newly opened stream, with its TLS certificates.
 pub(crate) struct OpenedStream {
     pub(crate) stream: Box<dyn Stream>,
@@ -43,7 +70,8 @@ pub struct Certificate {
 
 /// Opens byte streams to one node.
 pub(crate) trait Connector: Send + Sync + 'static {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>>;
+    /// Connects to the node's server.
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>>;
 
     /// Fetches any credentials that the connector needs besides those of the node. Called before
     /// each connection attempt.

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::future::{self, BoxFuture};
 
-use super::connector::{Connector, OpenedStream};
+use super::connector::{Accepted, Connector, OpenedStream};
 use super::dns;
 use super::login::{AsyncSupplier, send_auth};
 use super::tcp::{Tcp, Transport};
 use super::voter_login::VoterLogin;
 use crate::error::NodeFailure;
-use crate::node::connection::{Stream, classify_errors};
+use crate::node::connection::Stream;
 use crate::types::Login;
 use crate::types::sync::Mutex;
 
@@ -248,7 +248,8 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
                 return answer;
             }
         }
-        let mut opened = self.tcp_connector(&voter.server).connect().await?;
+        let accepted = self.tcp_connector(&voter.server).connect().await?;
+        let mut opened = accepted.open().await?;
         send_auth(&mut opened.stream, &self.login.get()).await?;
         let answer = self.voters.ask(&mut opened.stream, &voter.server).await;
         *kept = Some(opened);
@@ -289,7 +290,7 @@ impl<V: DiscoveryProtocol> MasterDiscovery<V> {
 }
 
 impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         Box::pin(async {
             let known = self.voter_count();
             let mut master = self.discover_master(self.limit, OnRefusal::Fail).await;
@@ -298,17 +299,8 @@ impl<V: DiscoveryProtocol> Connector for MasterDiscovery<V> {
             }
             let master = master?;
             let tcp = self.tcp_connector(&master);
-            *self.current_master.lock() = Some(master.clone());
-            tcp.connect().await.map_err(|failure| {
-                let NodeFailure::Unreachable { detail } = failure else {
-                    return failure;
-                };
-                // Name the master's address in the failure, because the node's name shows only a
-                // voter's address.
-                classify_errors::unreachable(format_args!(
-                    "{detail}, at the current master {master}"
-                ))
-            })
+            *self.current_master.lock() = Some(master);
+            tcp.connect().await
         })
     }
 

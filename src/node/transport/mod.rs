@@ -22,7 +22,9 @@ mod voter_login;
 
 pub(crate) use cluster::DirectOrCluster;
 pub use connector::Certificate;
-pub(crate) use connector::{ClusterMemberAction, Connector, MasterSelection, OpenedStream};
+pub(crate) use connector::{
+    Accepted, ClusterMemberAction, Connector, MasterSelection, OpenedStream,
+};
 pub(crate) use hash_tag::{TAG, TaggedStream};
 pub(crate) use login::AsyncSupplier;
 pub(super) use login::{CLIENT_NAME_PREFIX, log_in, login_failure};

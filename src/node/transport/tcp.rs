@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
-use super::connector::{Connector, OpenedStream};
+use super::connector::{Accepted, Connector, OpenedStream};
 use super::dns;
 use super::named_peer::NamedPeer;
 use crate::error::NodeFailure;
@@ -56,22 +56,24 @@ impl Transport {
 }
 
 impl Connector for Tcp {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         Box::pin(async {
             match &self.transport {
                 Transport::Plain => {
                     let (stream, peer) = self.open().await?;
-                    Ok(OpenedStream {
+                    Ok(Accepted::Open(OpenedStream {
                         peer,
                         ..stream.into()
-                    })
+                    }))
                 }
                 #[cfg(feature = "tls")]
                 Transport::Tls(tls) => {
                     let config = (tls.config)().await?;
                     let (stream, peer) = self.open().await?;
-                    let opened = tls.handshake(config, &self.host, stream).await?;
-                    Ok(OpenedStream { peer, ..opened })
+                    let handshake = tls
+                        .clone()
+                        .handshake(config, self.host.clone(), stream, peer);
+                    Ok(Accepted::Tls(Box::pin(handshake)))
                 }
             }
         })

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -15,8 +14,12 @@ use tokio_rustls::rustls::{CertificateError, ClientConfig, Error as TlsError, Ro
 
 use super::connector::{Certificate, OpenedStream};
 use super::login::AsyncSupplier;
+use super::named_peer::NamedPeer;
 use crate::error::{NodeFailure, TlsCause};
 use crate::node::connection::{Stream, classify_errors};
+
+/// The interval at which the host name is resolved again while a TLS handshake gets no reply.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The settings for the TLS handshake on a TCP connection.
 #[derive(Clone)]
@@ -27,33 +30,31 @@ pub(crate) struct TlsClient {
     pub(crate) server_name: Option<ServerName<'static>>,
     /// Whether `config` verifies the server's certificates. If not, their expiry does not matter.
     pub(crate) verifies_server: bool,
-    /// The TLS handshake timeout. It is needed because a server that does not speak TLS never
-    /// replies: it keeps waiting for the rest of a command.
-    pub(crate) limit: Duration,
 }
 
 impl TlsClient {
+    /// Performs the handshake. Fails if the host name stops leading to `peer` in the meantime,
+    /// because the server is then probably hung, and has been replaced.
     pub(super) async fn handshake(
-        &self,
+        self,
         config: Arc<ClientConfig>,
-        host: &str,
+        host: String,
         stream: TcpStream,
+        peer: Option<NamedPeer>,
     ) -> Result<OpenedStream, NodeFailure> {
         let server_name = match &self.server_name {
             Some(name) => name.clone(),
-            None => ServerName::try_from(host.to_owned()).map_err(|_| NodeFailure::Tls {
+            None => ServerName::try_from(host.clone()).map_err(|_| NodeFailure::Tls {
                 cause: TlsCause::WrongName,
                 detail: format!("{host:?} is not a valid name for a certificate"),
             })?,
         };
         let own = config.client_auth_cert_resolver.resolve(&[], &[]);
         let connector = TlsConnector::from(config);
-        let greeted = timeout(self.limit, connector.connect(server_name, stream)).await;
-        let Ok(greeted) = greeted else {
-            let limit = self.limit;
-            return Err(classify_errors::unreachable(format_args!(
-                "the server did not answer within {limit:?} of connecting; if it does not speak TLS, use redis://"
-            )));
+        let greeted = tokio::select! {
+            biased;
+            greeted = connector.connect(server_name, stream) => greeted,
+            Some(failure) = wait_until_name_leaves(peer.as_ref()) => return Err(failure),
         };
         let stream = greeted.map_err(|error| classify_errors::from_socket_error(&error))?;
         let theirs = stream.get_ref().1.peer_certificates();
@@ -67,8 +68,20 @@ impl TlsClient {
         Ok(OpenedStream {
             certificates: certificates.collect(),
             stream: Box::new(stream),
-            peer: None,
+            peer,
         })
+    }
+}
+
+/// Waits until the host name of `peer` has only other addresses; `None` if the host is no name.
+async fn wait_until_name_leaves(peer: Option<&NamedPeer>) -> Option<NodeFailure> {
+    let peer = peer?;
+    loop {
+        tokio::time::sleep(LOOKUP_INTERVAL).await;
+        if peer.has_other_addresses().await {
+            let detail = "the server did not answer, and its host name now has another address";
+            return Some(classify_errors::unreachable(detail));
+        }
     }
 }
 

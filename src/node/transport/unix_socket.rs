@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use tokio::net::UnixStream;
 
-use super::connector::{Connector, OpenedStream};
+use super::connector::{Accepted, Connector};
 use crate::error::{FailureCause, NodeFailure};
 use crate::node::connection::{Stream, classify_errors};
 
@@ -13,7 +13,7 @@ pub(crate) struct UnixSocket {
 }
 
 impl Connector for UnixSocket {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         Box::pin(async {
             let error = match UnixStream::connect(&self.path).await {
                 Ok(stream) => return Ok(stream.into()),

@@ -16,7 +16,7 @@ use super::sockets::Sockets;
 use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::group::Network;
-use crate::node::{Connector, OpenedStream};
+use crate::node::{Accepted, Connector};
 use crate::{Redlock, RedlockBuilder};
 
 const TTL: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ impl Network for Balancer {
 }
 
 impl Connector for Balancer {
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         let number = self
             .backends
             .connection_count

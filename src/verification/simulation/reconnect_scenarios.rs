@@ -1,12 +1,19 @@
-//! Scenarios in which connections are closed, or hang during the handshake.
+//! Scenarios in which connections are closed, or are slow or hang during the handshake.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use futures::future::{BoxFuture, FutureExt as _, join_all};
+use redlock_sim::Data;
 use tokio::time::sleep;
 
 use super::fleet_scenarios::{Fleet, NODES};
+use super::network::SimulatedNetwork;
+use crate::config::NodeUrl;
+use crate::error::NodeFailure;
+use crate::group::Network;
+use crate::node::{Accepted, Connector};
 use crate::types::Env as _;
 use crate::{Drained, Login, Redlock};
 
@@ -135,7 +142,7 @@ async fn connect_with_provider(
 /// network for the time that the provider had used.
 #[tokio::test(start_paused = true)]
 async fn slow_provider_is_called_once_and_named_in_errors() {
-    for delay in [995, 1500, 20_000].map(Duration::from_millis) {
+    for delay in [995, 1500, 5000, 20_000].map(Duration::from_millis) {
         let fleet = Fleet::new();
         let (redlock, calls) = connect_with_provider(&fleet, move |_| delay).await;
         let failure = redlock.nodes()[0].failure().unwrap().to_string();
@@ -182,4 +189,161 @@ async fn a_short_outage_of_the_provider_delays_a_reconnect_only_briefly() {
     fleet.network.servers()[0].drop_connections();
     sleep(SECOND * 5).await;
     assert!(redlock.nodes()[0].is_connected());
+}
+
+/// The step of connecting that a [`SlowConnector`] delays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// Discovery and TCP, which the dialer does not tell apart.
+    Connection,
+    Tls,
+    Login,
+    FirstObservation,
+}
+
+/// A connector to the first address. On the first server, one step always takes `delay`. The server
+/// spends that time on an accepted connection even if the client has left.
+#[derive(Clone)]
+struct SlowConnector {
+    inner: Arc<dyn Connector>,
+    network: Arc<SimulatedNetwork>,
+    step: Step,
+    delay: Duration,
+    /// Whether the client is told when the address gets another server, as by Sentinels.
+    has_discovery: bool,
+    accepted: Arc<AtomicUsize>,
+}
+
+impl SlowConnector {
+    fn new(fleet: &Fleet, client: usize, step: Step, delay: Duration) -> Self {
+        Self {
+            inner: fleet.new_sockets(client).connector_to(0),
+            network: Arc::clone(&fleet.network),
+            step,
+            delay,
+            has_discovery: false,
+            accepted: Arc::default(),
+        }
+    }
+
+    async fn start_client(&self, fleet: &Fleet, client: usize, timeout: Duration) -> Redlock {
+        let one = Redlock::builder().nodes(["redis://n0"]);
+        let settings = one.connect_timeout(timeout).settings_or_first_error();
+        let env = fleet.new_env(client);
+        settings.unwrap().connect_via(env, self).await
+    }
+
+    async fn connect_slowly(&self) -> Result<Accepted, NodeFailure> {
+        let Self { step, delay, .. } = *self;
+        if step == Step::Connection {
+            sleep(delay).await;
+        }
+        let accepted = self.inner.connect().await?;
+        self.accepted.fetch_add(1, Ordering::Relaxed);
+        if step == Step::Connection || self.network.server_index_at(0) != 0 {
+            return Ok(accepted);
+        }
+        let network = Arc::clone(&self.network);
+        let work = tokio::spawn(async move {
+            let before_login = network.delivered_packets();
+            while step == Step::FirstObservation && network.delivered_packets() == before_login {
+                sleep(Duration::from_millis(1)).await;
+            }
+            network.servers()[0].run_slow_command(delay).await;
+        });
+        if step == Step::Tls {
+            return Ok(Accepted::Tls(work.then(|_| accepted.open()).boxed()));
+        }
+        Ok(accepted)
+    }
+}
+
+impl Network for SlowConnector {
+    fn connector(&self, _: &NodeUrl, _: Duration) -> Arc<dyn Connector> {
+        Arc::new(self.clone())
+    }
+}
+
+impl Connector for SlowConnector {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
+        self.connect_slowly().boxed()
+    }
+
+    fn wait_until_no_longer_master(&self) -> BoxFuture<'_, NodeFailure> {
+        let master = self.network.server_index_at(0);
+        Box::pin(async move {
+            while !self.has_discovery || self.network.server_index_at(0) == master {
+                sleep(SECOND).await;
+            }
+            let detail = "the master has changed".into();
+            NodeFailure::Sentinel { detail }
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_always_takes_five_seconds_succeeds_or_names_the_setting_that_helps() {
+    for step in [
+        Step::Connection,
+        Step::Tls,
+        Step::Login,
+        Step::FirstObservation,
+    ] {
+        for timeout in [SECOND, SECOND * 6] {
+            let fleet = Fleet::new();
+            let slow = SlowConnector::new(&fleet, 0, step, SECOND * 5);
+            let redlock = slow.start_client(&fleet, 0, timeout).await;
+            while !redlock.nodes()[0].is_connected() && fleet.time.now() < SECOND * 60 {
+                let advice = redlock.nodes()[0].failure().unwrap().advice();
+                assert!(
+                    advice.contains("raise connect_timeout"),
+                    "{step:?}: {advice}"
+                );
+                sleep(SECOND / 2).await;
+            }
+            if step == Step::Tls || timeout > slow.delay {
+                assert!(redlock.nodes()[0].is_connected(), "{step:?}: {redlock:?}");
+            }
+        }
+    }
+}
+
+/// The bug: each client abandoned its TLS handshake before its turn, and began another. The server
+/// worked only for abandoned connections, and no client returned.
+#[tokio::test(start_paused = true)]
+async fn a_fleet_returns_to_a_restarted_tls_node_without_repeating_its_handshakes() {
+    const CLIENTS: usize = 40;
+    const ALL_HANDSHAKES: Duration = Duration::from_secs(12);
+    let fleet = Fleet::new();
+    let server = &fleet.network.servers()[0];
+    server.crash();
+    let clients = join_all((0..CLIENTS).map(async |client| {
+        let slow = SlowConnector::new(&fleet, client, Step::Tls, ALL_HANDSHAKES / CLIENTS as u32);
+        (slow.start_client(&fleet, client, SECOND).await, slow)
+    }));
+    let clients = clients.await;
+    sleep(SECOND * 3).await;
+    server.restart(Data::Kept);
+    sleep(ALL_HANDSHAKES + SECOND * 2).await;
+    for (redlock, slow) in clients {
+        assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
+        assert_eq!(slow.accepted.load(Ordering::Relaxed), 1);
+    }
+}
+
+/// Without discovery, a hung server looks like a slow one, so the wait grows with the hang.
+#[tokio::test(start_paused = true)]
+async fn a_hung_tls_server_is_abandoned_for_its_successor() {
+    for (has_discovery, hangs_for, within) in [(true, 40, 2), (false, 0, 2), (false, 40, 32)] {
+        let fleet = Fleet::new();
+        let hung = SlowConnector {
+            has_discovery,
+            ..SlowConnector::new(&fleet, 0, Step::Tls, SECOND * 3600)
+        };
+        let redlock = hung.start_client(&fleet, 0, SECOND).await;
+        sleep(SECOND * hangs_for).await;
+        fleet.network.redirect(0, NODES - 1);
+        sleep(SECOND * within).await;
+        assert!(redlock.nodes()[0].is_connected(), "not within {within} s");
+    }
 }

@@ -18,7 +18,7 @@ use super::traffic_oracle::RateOracle;
 use crate::config::NodeUrl;
 use crate::error::NodeFailure;
 use crate::group::{Network, SideRuntime, TAKEOVERS_MAX};
-use crate::node::{Connector, OpenedStream, Stream};
+use crate::node::{Accepted, Connector, Stream};
 use crate::types::Watched;
 
 /// The connections of one process.
@@ -248,7 +248,7 @@ impl Connector for Dialer {
         are_probed.then(|| format!("n{}", self.address))
     }
 
-    fn connect(&self) -> BoxFuture<'_, Result<OpenedStream, NodeFailure>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         async {
             let ProcessSockets {
                 internet,

@@ -110,6 +110,23 @@ fn a_holder_follows_a_name_only_to_another_server_of_its_deployment() {
     assert!(!holder.is_over(), "{log}");
 }
 
+/// A TLS handshake may wait for a long time, but not for a hung server whose name has moved on.
+#[test]
+fn a_hung_tls_handshake_ends_when_the_name_moves() {
+    let Some(scene) = scene_with(1) else { return };
+    let port = scene.cluster.port(0);
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+    let target = hung.local_addr().unwrap().port();
+    scene.write("hosts", "127.0.0.2 lock\n");
+    let [old, new] = ["127.0.0.2", "127.0.0.3"].map(|host| forward(host, port, target));
+    let options = "--set=connect_timeout=10m --set=dangerous_skip_tls_verification=true";
+    let node = format!("--node=rediss://lock:{port}");
+    let _client = start(&scene, &format!("elect {options} {node} job -- true"));
+    eventually("the first attempt", || old.load(Ordering::Relaxed) > 0);
+    scene.write("hosts", "127.0.0.3 lock\n");
+    eventually("the next attempt", || new.load(Ordering::Relaxed) > 0);
+}
+
 /// The bug: a lookup that hung was reported as "no connection", with advice about dead servers.
 #[test]
 fn a_failed_or_hanging_lookup_is_named() {
