@@ -26,6 +26,12 @@ use crate::types::{Login, Moment, RespVersion};
 const PAUSED_TIME_DETAIL: &str = "tokio's clock is paused, but a real server's clock is not; test with InProcessCluster, or \
      without start_paused";
 
+/// How often an attempt dials: the node's address, and then the master that a cluster has named.
+const DIALS_MAX: usize = 2;
+/// The error detail for a server that claims to be a cluster member, but then denies it.
+const FALSE_CLUSTER_DETAIL: &str = "the server reports cluster mode but has no cluster support, like Envoy's Redis filter; \
+     a proxy in front of a node must run in TCP mode";
+
 /// Opens the successive connections to one node, and keeps state between the attempts.
 pub(super) struct Dialer {
     pub(super) config: Arc<NodeContext>,
@@ -158,7 +164,7 @@ impl Dialer {
     /// Connects to the node and logs in. If the node is a Redis Cluster and the first member does
     /// not serve our keys, connects to the member that does.
     pub(super) async fn dial(&self, login: &Login) -> Result<LoggedInConnection, NodeFailure> {
-        loop {
+        for _ in 0..DIALS_MAX {
             let dialed = self
                 .negotiate_protocol(&*self.config.connector, login)
                 .await?;
@@ -171,6 +177,7 @@ impl Dialer {
                 ClusterMemberAction::Refused => return Err(not_standalone_failure(CLUSTER_MODE)),
             }
         }
+        Err(classify_errors::refused(FALSE_CLUSTER_DETAIL))
     }
 
     /// Connects with the configured protocol version, or else with the newest that the server has.

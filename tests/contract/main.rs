@@ -44,6 +44,7 @@ mod notifications;
 mod owner_labels;
 mod prefixes;
 mod process_pause;
+mod proxies;
 mod rate_limits;
 mod renewer;
 mod restart_guard;
