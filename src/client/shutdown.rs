@@ -25,6 +25,10 @@ impl Redlock {
     /// the result is [`Drained::TimedOut`]. Their locks are **not released**, because the work may
     /// still be running: other clients get them when the keys expire, after at most one TTL.
     ///
+    /// A tick that a [`PeriodicJob`](crate::PeriodicJob) has begun to claim is work in progress: it
+    /// still gets its lock, and the call waits for its run. A run that has not started at the
+    /// timeout fails with a [`TickError`](crate::TickError), and does not affect the result.
+    ///
     /// The call waits for locks to be released, not for your tasks to finish. If your tasks do more
     /// work after releasing their locks, await them too. A server calls `drain` only after its
     /// requests have ended; see [the guide](crate::manual::guide#graceful-shutdown).

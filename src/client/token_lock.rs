@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::{HoldOptions, LeaseTerms, ensure_in_range};
 use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError};
-use crate::lease::{Coordinator, LockRequest, TokenKeys, TokenLabel};
+use crate::lease::{Coordinator, Cutoff, LockRequest, TokenKeys, TokenLabel};
 use crate::lock::{TryError, try_acquire};
 use crate::monitoring::{Holder, LockState};
 use crate::node::{Command, KeyReply, extend, extend_by_value, extend_exactly};
@@ -133,6 +133,7 @@ impl TokenLock {
             retry: self.coordinator.settings().values.retry,
             max_wait: Duration::ZERO,
             label: TokenLabel::Value(value),
+            cutoff: Cutoff::DrainBegins,
         })
     }
 

@@ -9,7 +9,7 @@ use tracing::{Instrument as _, warn};
 use super::attempt::{LockRequest, TokenLabel, attempt};
 use super::denials::{AttemptFailure, is_permanent, resource_to_wait_for, with_holder};
 use super::shared_lease::SharedLease;
-use super::{Coordinator, renewer};
+use super::{Coordinator, Cutoff, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::protocol::{
     Attempt, RetryableFailure, RoundFailure, SleepWatch, Strategy, TryAttempt, WaitMode, WaitStep,
@@ -65,7 +65,15 @@ pub(crate) async fn try_once(
 ) -> Result<Arc<SharedLease>, AttemptFailure> {
     let (limit, slot) = match how {
         TryAttempt::BehindWaiters(limit) => {
-            return wait_and_acquire(coordinator, request, WaitMode::Once, limit).await;
+            match wait_and_acquire(coordinator, request, WaitMode::Once, limit).await {
+                // A drain has closed the queues, but may not have reached the request's cutoff.
+                Err(failure)
+                    if failure.error == LockError::ShutDown && request.outlasts_queues() =>
+                {
+                    (limit, None)
+                }
+                result => return result,
+            }
         }
         TryAttempt::Direct { limit, slot } => (limit, slot),
     };
@@ -81,7 +89,7 @@ pub(crate) async fn try_once(
         let late_replies = std::mem::take(&mut lease.lock_inner().late_replies);
         coordinator.nodes.detach_replies(late_replies);
     } else {
-        renewer::register_lease(&lease, request.keep)?;
+        renewer::register_lease(&lease, request.keep, request.cutoff)?;
     }
     Ok(lease)
 }
@@ -93,6 +101,7 @@ async fn wait_and_acquire(
     limit: Duration,
 ) -> Result<Arc<SharedLease>, AttemptFailure> {
     let node_timeout = coordinator.settings().node_timeout();
+    let drain = &coordinator.drain;
     let is_once = mode == WaitMode::Once;
     let mut now = coordinator.nodes.now();
     let terms = WaitTerms {
@@ -108,7 +117,7 @@ async fn wait_and_acquire(
         match waiter.next_step(now) {
             WaitStep::Attempt(how) => match attempt(coordinator, request, how).await {
                 Ok(lease) => {
-                    renewer::register_lease(&lease, request.keep)?;
+                    renewer::register_lease(&lease, request.keep, request.cutoff)?;
                     waiter.handle_acquired();
                     return Ok(lease);
                 }
@@ -128,18 +137,18 @@ async fn wait_and_acquire(
             },
             WaitStep::Register(registration) => waiter.register(registration).await,
             WaitStep::Sleep(until, watch) => waiter.sleep(until, watch).await,
-            WaitStep::Pause(pause) => coordinator.drain.interrupt(sleep(pause)).await?,
+            WaitStep::Pause(pause) => drain.interrupt(request.cutoff, sleep(pause)).await?,
             WaitStep::HoldBack(until) => {
                 if !std::mem::replace(&mut was_held_back, true) {
                     coordinator.record_held_back();
                 }
                 let sleeping = waiter.sleep(until, SleepWatch::Nothing);
-                coordinator.drain.interrupt(sleeping).await?;
+                drain.interrupt(request.cutoff, sleeping).await?;
             }
             WaitStep::MakeWay(left) => {
                 let last = give_up_error(coordinator, request.claim, &waiter);
                 drop(waiter);
-                coordinator.drain.interrupt(sleep(left)).await?;
+                drain.interrupt(request.cutoff, sleep(left)).await?;
                 return Err(request.timeout_error(last).into());
             }
             WaitStep::GiveUp => {
@@ -150,6 +159,11 @@ async fn wait_and_acquire(
                     request.timeout_error(last)
                 };
                 return Err(error.into());
+            }
+            WaitStep::Closed if !is_once && request.outlasts_queues() => {
+                let mode = WaitMode::Backoff;
+                let terms = WaitTerms { mode, ..terms };
+                waiter = Waiter::new(&coordinator.queues, request.claim, terms);
             }
             WaitStep::Closed => return Err(LockError::ShutDown.into()),
         }
@@ -229,6 +243,11 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, wait_left: D
 }
 
 impl LockRequest<'_> {
+    /// Whether the request continues without a wait queue once a drain has closed the queues.
+    fn outlasts_queues(&self) -> bool {
+        self.cutoff == Cutoff::DrainEnds
+    }
+
     /// Wraps the error of the last attempt in a timeout, unless more time would not have helped.
     pub(crate) fn timeout_error(&self, last: LockError) -> LockError {
         if is_permanent(&last) {

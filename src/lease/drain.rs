@@ -7,19 +7,43 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::error::LockError;
 
-/// The draining state of a client. Draining begins with `drain` or `shutdown`, and never ends.
+/// The point of a drain from which an acquisition fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cutoff {
+    /// For new work.
+    DrainBegins,
+    /// For work in progress, which the caller [tracks](Drain::track_work): the tick of a periodic
+    /// job.
+    DrainEnds,
+}
+
+/// The draining state of a client. Draining begins with `drain` or `shutdown`, and is never undone.
 #[derive(Default)]
 pub(crate) struct Drain {
-    /// Counts the leases and attempts that may still send a release. Closed when draining begins.
+    /// Counts the leases and attempts that may still send a release, and the ticks that are about
+    /// to run. Closed when draining begins.
     unreleased: TaskTracker,
     /// Cancelled when draining begins.
     begun: CancellationToken,
+    /// Cancelled when the client stops waiting for its work.
+    ended: CancellationToken,
 }
 
 impl Drain {
     pub(super) fn begin(&self) {
         self.unreleased.close();
         self.begun.cancel();
+    }
+
+    pub(super) fn end(&self) {
+        self.ended.cancel();
+    }
+
+    pub(crate) fn has_reached(&self, cutoff: Cutoff) -> bool {
+        match cutoff {
+            Cutoff::DrainBegins => self.has_begun(),
+            Cutoff::DrainEnds => self.ended.is_cancelled(),
+        }
     }
 
     pub(crate) fn has_begun(&self) -> bool {
@@ -31,31 +55,39 @@ impl Drain {
         self.begun.clone().cancelled_owned()
     }
 
-    /// Fails if draining has begun.
-    pub(crate) fn check_not_begun(&self) -> Result<(), LockError> {
-        if self.has_begun() {
+    /// Fails if the drain has reached `cutoff`.
+    pub(crate) fn check(&self, cutoff: Cutoff) -> Result<(), LockError> {
+        if self.has_reached(cutoff) {
             return Err(LockError::ShutDown);
         }
         Ok(())
     }
 
-    /// Awaits `wait`, but drops it and fails when draining begins.
-    pub(crate) async fn interrupt(&self, wait: impl Future<Output = ()>) -> Result<(), LockError> {
+    /// Awaits `wait`, but drops it and fails when the drain reaches `cutoff`.
+    pub(crate) async fn interrupt(
+        &self,
+        cutoff: Cutoff,
+        wait: impl Future<Output = ()>,
+    ) -> Result<(), LockError> {
+        let reached = match cutoff {
+            Cutoff::DrainBegins => &self.begun,
+            Cutoff::DrainEnds => &self.ended,
+        };
         tokio::select! {
             biased;
             () = wait => Ok(()),
-            () = self.begun.cancelled() => Err(LockError::ShutDown),
+            () = reached.cancelled() => Err(LockError::ShutDown),
         }
     }
 
-    /// Counts a lease until the returned token is dropped. If [`has_begun`](Self::has_begun) is
-    /// false after this call, [`all_released`](Self::all_released) is certain to wait for the
-    /// token.
-    pub(super) fn track_lease(&self) -> TaskTrackerToken {
+    /// Counts a lease or a tick until the returned token is dropped. If
+    /// [`has_begun`](Self::has_begun) is false after this call,
+    /// [`all_released`](Self::all_released) is certain to wait for the token.
+    pub(crate) fn track_work(&self) -> TaskTrackerToken {
         self.unreleased.token()
     }
 
-    /// Waits until draining has begun and no lease or attempt is left. Cancel safe.
+    /// Waits until draining has begun and no lease, attempt or tick is left. Cancel safe.
     pub(super) async fn all_released(&self) {
         self.unreleased.wait().await;
     }

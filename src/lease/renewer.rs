@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use super::closed_error;
+use super::drain::Cutoff;
 use super::renewal::InFlightRenewals;
 use super::schedule::{CHECKS_MAX, RenewerStatus, Schedule};
 use super::shared_lease::SharedLease;
@@ -25,11 +26,12 @@ use crate::types::Env;
 pub(super) fn register_lease(
     lease: &Arc<SharedLease>,
     hold_options: HoldOptions,
+    cutoff: Cutoff,
 ) -> Result<(), LockError> {
     let coordinator = &lease.coordinator;
     let check_at = lease.handle_won(hold_options);
     let schedule = &coordinator.schedule;
-    let renewer_status = if coordinator.drain.has_begun() {
+    let renewer_status = if coordinator.drain.has_reached(cutoff) {
         Err(EndReason::ShutDown)
     } else {
         schedule.add(check_at, lease.number, Arc::clone(lease))

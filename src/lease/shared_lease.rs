@@ -100,7 +100,7 @@ impl SharedLease {
             late_replies: Vec::new(),
             check_at: Moment::NEVER,
             loss: None,
-            unreleased: Some(coordinator.drain.track_lease()),
+            unreleased: Some(coordinator.drain.track_work()),
         };
         Arc::new(Self {
             number: coordinator.schedule.next_lease_number(),

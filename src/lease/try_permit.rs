@@ -5,11 +5,11 @@ use std::sync::Arc;
 use futures::future::FutureExt as _;
 use tokio::time::timeout;
 
-use super::Coordinator;
+use super::{Coordinator, LockRequest};
 use crate::error::LockError;
 use crate::protocol::{Admission, PermitStep};
+use crate::types::Moment;
 use crate::types::sync::Notify;
-use crate::types::{Claim, Moment};
 
 /// A try's permit, or its place among the callers that are held back. Dropping it frees both.
 pub(crate) struct TryPermit<'a> {
@@ -32,7 +32,7 @@ impl<'a> TryPermit<'a> {
     /// which it does. Cancel safe.
     pub(crate) async fn acquire(
         &mut self,
-        claim: &Claim,
+        request: &LockRequest<'_>,
         deadline: Moment,
         mut now: Moment,
     ) -> Result<Moment, LockError> {
@@ -46,7 +46,7 @@ impl<'a> TryPermit<'a> {
             });
             let until = match step {
                 PermitStep::Attempt => return Ok(now),
-                PermitStep::GiveUp => return Err(coordinator.not_sent_error(claim)),
+                PermitStep::GiveUp => return Err(coordinator.not_sent_error(request.claim)),
                 PermitStep::HoldBack(until) => until,
             };
             if is_first {
@@ -54,7 +54,10 @@ impl<'a> TryPermit<'a> {
             }
             let woken = waker();
             let sleeping = timeout(now.until(until), woken.notified()).map(drop);
-            coordinator.drain.interrupt(sleeping).await?;
+            coordinator
+                .drain
+                .interrupt(request.cutoff, sleeping)
+                .await?;
             now = coordinator.nodes.now();
         }
     }

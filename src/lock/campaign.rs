@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::election::{Election, Leadership};
 use super::lease::Lease;
 use crate::error::LockError;
+use crate::lease::Cutoff;
 use crate::types::{FencingToken, Watched};
 
 /// A candidate that campaigns in the background. Created by [`Election::spawn`].
@@ -71,7 +72,7 @@ impl Election {
     pub fn spawn(&self) -> Result<Campaign, LockError> {
         let coordinator = &self.locking.coordinator;
         self.locking.build_request()?;
-        coordinator.drain.check_not_begun()?;
+        coordinator.drain.check(Cutoff::DrainBegins)?;
         let campaign = Campaign {
             role: Arc::new(Watched::new(Role::Follower)),
             resigned: CancellationToken::new(),

@@ -96,7 +96,7 @@ impl Election {
                     }
                     let left = nodes.now().until(until);
                     let delay = tokio::time::sleep(CAMPAIGN_RETRY_DELAY.min(left));
-                    drain.interrupt(delay).await?;
+                    drain.interrupt(locking.cutoff, delay).await?;
                 }
                 Err(LockError::Timeout { last, .. }) => {
                     let max_wait = self.locking.max_wait;

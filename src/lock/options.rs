@@ -11,7 +11,7 @@ use super::label::Label;
 use super::try_acquire::{TryError, try_acquire};
 use crate::config::HoldOptions;
 use crate::error::LockError;
-use crate::lease::{Coordinator, LockRequest, lock, record_wait};
+use crate::lease::{Coordinator, Cutoff, LockRequest, lock, record_wait};
 use crate::protocol::{Occupancy, RetryPolicy, TryKind};
 use crate::types::Claim;
 
@@ -30,6 +30,7 @@ pub(crate) struct LockOptions {
     pub(super) retry: RetryPolicy,
     pub(super) keep: HoldOptions,
     pub(super) label: Label,
+    pub(super) cutoff: Cutoff,
 }
 
 impl LockOptions {
@@ -44,6 +45,7 @@ impl LockOptions {
             retry: settings.values.retry,
             keep: settings.values.keep,
             label: Label::Client,
+            cutoff: Cutoff::DrainBegins,
             coordinator,
         }
     }
@@ -122,7 +124,7 @@ impl LockOptions {
     async fn wait_until_connected(&self) -> Result<(), LockError> {
         self.coordinator.settings().check_runtime()?;
         let Coordinator { nodes, drain, .. } = &*self.coordinator;
-        drain.interrupt(nodes.ensure_ready()).await
+        drain.interrupt(self.cutoff, nodes.ensure_ready()).await
     }
 
     /// Validates the options, and returns the request for them.
@@ -141,6 +143,7 @@ impl LockOptions {
             retry: self.retry,
             max_wait: self.max_wait,
             label: self.label.validate()?,
+            cutoff: self.cutoff,
         })
     }
 

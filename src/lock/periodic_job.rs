@@ -15,7 +15,7 @@ use super::options::{LockOptions, setters};
 use super::run::run_and_release;
 use crate::config::ensure_in_range;
 use crate::error::{LockError, RunError, SettingsError, TickError};
-use crate::lease::Coordinator;
+use crate::lease::{Coordinator, Cutoff};
 use crate::protocol::{ScheduleState, ScheduleStep, SkippedTicks, TickTerms};
 
 /// The lateness covers a restart of the service and a quarantine of the nodes. The skew is far more
@@ -87,8 +87,10 @@ pub enum TickOutcome<T> {
 impl PeriodicJob {
     pub(crate) fn new(coordinator: Arc<Coordinator>, name: &str) -> Result<Self, SettingsError> {
         let claim = coordinator.settings().exclusive_claim(name)?;
+        let mut locking = LockOptions::new(coordinator, claim);
+        locking.cutoff = Cutoff::DrainEnds;
         let job = Self {
-            locking: LockOptions::new(coordinator, claim),
+            locking,
             terms: DEFAULT_TERMS,
         };
         // Reject a name that is too long once the time of a tick is appended.
@@ -173,6 +175,8 @@ impl PeriodicJob {
     /// [`Mutex::run`](crate::Mutex::run). While there is no quorum, the call retries until the tick
     /// is too late.
     ///
+    /// A [drain](crate::Redlock::drain) refuses new calls, and lets a call in progress run its job.
+    ///
     /// # Errors
     ///
     /// A [`TickError`] if the job was not called or has not succeeded. A panic of the job is caught,
@@ -209,25 +213,10 @@ impl PeriodicJob {
         self.check_options().map_err(TickError::NotClaimed)?;
         let counters = &self.locking.coordinator.nodes.counters;
         counters.register_job(self.name());
-        // A time before 1970 is too late in any case.
-        let since_1970 = tick.duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Counted before the attempt, because `leave` counts from the acquisition.
-        let claim_time = self.terms.claim_time(since_1970, self.now());
-        let is_near = claim_time <= LEAVE_DURATION_MAX;
-        ensure_in_range("tick", tick, is_near, "less than a year ahead")
-            .map_err(|error| TickError::NotClaimed(error.into()))?;
-        let Some(claim) = self.acquire_claim(since_1970).await? else {
+        let Some(guard) = self.start_tick(tick).await? else {
             return Ok(TickOutcome::AlreadyClaimed);
         };
-        // This process may have been paused until another replica's claim had expired.
-        self.ensure_in_time(since_1970)?;
-        // A draining client cannot start the run, so let another replica have the tick.
-        if claim.is_draining() {
-            return Err(TickError::NotClaimed(LockError::ShutDown));
-        }
-        let left = claim.leave(claim_time).await;
-        left.map_err(|error| TickError::NotClaimed(error.into()))?;
-        let value = self.run_job(tick, job).await?;
+        let value = run_job(guard, tick, job).await?;
         counters.record_job_success(self.name());
         Ok(TickOutcome::Ran(value))
     }
@@ -242,7 +231,9 @@ impl PeriodicJob {
         let mut schedule = ScheduleState::new(interval, self.terms, self.now());
         while !drain.has_begun() {
             match schedule.next_step(self.now()) {
-                ScheduleStep::Sleep(time) => drop(drain.interrupt(sleep(time)).await),
+                ScheduleStep::Sleep(time) => {
+                    let _ = drain.interrupt(Cutoff::DrainBegins, sleep(time)).await;
+                }
                 ScheduleStep::Try(tick) => {
                     let result = self.run_once(UNIX_EPOCH + tick, &mut job).await;
                     if !matches!(
@@ -269,40 +260,53 @@ impl PeriodicJob {
         }
     }
 
-    /// Acquires the lock that is named after `tick`. Returns `None` only if the nodes have confirmed
-    /// that it has a holder.
-    async fn acquire_claim<E>(&self, tick: Duration) -> Result<Option<Guard>, TickError<E>> {
-        self.ensure_in_time(tick)?;
-        let acquired = async {
-            let options = self.claim_options(tick)?;
-            let drain = &self.locking.coordinator.drain;
-            let mut pause = Duration::ZERO;
-            loop {
-                let error = match options.lock_if_free().await {
-                    Err(error) if error.is_retryable() && !drain.has_begun() => error,
-                    result => return result,
-                };
-                let next = self.terms.retry_pause(tick, pause, self.now());
-                pause = next.ok_or(error)?;
-                drain.interrupt(sleep(pause)).await?;
-            }
+    /// Claims `tick`, and acquires the lock for its run. Returns `None` if it is already claimed.
+    async fn start_tick<E>(&self, tick: SystemTime) -> Result<Option<Guard>, TickError<E>> {
+        // A time before 1970 is too late in any case.
+        let since_1970 = tick.duration_since(UNIX_EPOCH).unwrap_or_default();
+        // Counted before the attempt, because `leave` counts from the acquisition.
+        let claim_time = self.terms.claim_time(since_1970, self.now());
+        let is_near = claim_time <= LEAVE_DURATION_MAX;
+        ensure_in_range("tick", tick, is_near, "less than a year ahead")
+            .map_err(|error| TickError::NotClaimed(error.into()))?;
+        self.ensure_in_time(since_1970)?;
+        // The other replicas skip the tick as soon as they see our keys, which can be before we
+        // have the replies. So the tick is work in progress from the first attempt.
+        let _in_progress = self.locking.coordinator.drain.track_work();
+        let acquired = self.acquire_claim(since_1970).await;
+        let Some(claim) = acquired.map_err(TickError::NotClaimed)? else {
+            return Ok(None);
         };
-        acquired.await.map_err(TickError::NotClaimed)
+        // This process may have been paused until another replica's claim had expired.
+        self.ensure_in_time(since_1970)?;
+        let left = claim.leave(claim_time).await;
+        left.map_err(|error| TickError::NotClaimed(error.into()))?;
+        let guard = self.locking.lock().await.map_err(TickError::NotStarted)?;
+        Ok(Some(guard))
     }
 
-    async fn run_job<T, E, F>(&self, tick: SystemTime, job: F) -> Result<T, TickError<E>>
-    where
-        F: AsyncFnOnce(SystemTime, &Guard) -> Result<T, E>,
-    {
-        let guard = self.locking.lock().await.map_err(TickError::NotStarted)?;
-        let run = run_and_release(guard, async |guard| job(tick, guard).await);
-        // The state that a panic can leave inconsistent is the job's own, as in a spawned task.
-        match AssertUnwindSafe(run).catch_unwind().await {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(RunError::NotAcquired(error))) => Err(TickError::NotStarted(error)),
-            Ok(Err(RunError::Lost(loss))) => Err(TickError::Lost(loss)),
-            Ok(Err(RunError::Body { error, .. })) => Err(TickError::Failed(error)),
-            Err(panic) => Err(TickError::Panicked(panic_message(&*panic))),
+    /// Acquires the lock that is named after `tick`. Returns `None` only if the nodes have confirmed
+    /// that it has a holder.
+    async fn acquire_claim(&self, tick: Duration) -> Result<Option<Guard>, LockError> {
+        let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
+        drain.check(Cutoff::DrainBegins)?;
+        let options = self.claim_options(tick)?;
+        let mut pause = Duration::ZERO;
+        loop {
+            let error = match options.lock_if_free().await {
+                Err(error) if error.is_retryable() => error,
+                result => return result,
+            };
+            let next = self.terms.retry_pause(tick, pause, self.now());
+            pause = next.ok_or(error)?;
+            // Slow nodes may have shown our keys to the other replicas, so retry even in a drain.
+            // But do not keep the drain waiting for the end of an outage.
+            let cutoff = if nodes.settings.quorum.is_met_by(nodes.eligible_nodes()) {
+                Cutoff::DrainEnds
+            } else {
+                Cutoff::DrainBegins
+            };
+            drain.interrupt(cutoff, sleep(pause)).await?;
         }
     }
 
@@ -370,6 +374,21 @@ impl fmt::Debug for PeriodicJob {
             .field("tolerated_skew", &self.terms.tolerated_skew)
             .field("max_hold", &self.locking.keep.max_hold)
             .finish_non_exhaustive()
+    }
+}
+
+async fn run_job<T, E, F>(guard: Guard, tick: SystemTime, job: F) -> Result<T, TickError<E>>
+where
+    F: AsyncFnOnce(SystemTime, &Guard) -> Result<T, E>,
+{
+    let run = run_and_release(guard, async |guard| job(tick, guard).await);
+    // The state that a panic can leave inconsistent is the job's own, as in a spawned task.
+    match AssertUnwindSafe(run).catch_unwind().await {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(RunError::NotAcquired(error))) => Err(TickError::NotStarted(error)),
+        Ok(Err(RunError::Lost(loss))) => Err(TickError::Lost(loss)),
+        Ok(Err(RunError::Body { error, .. })) => Err(TickError::Failed(error)),
+        Err(panic) => Err(TickError::Panicked(panic_message(&*panic))),
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) async fn try_acquire(
     let began = nodes.now();
     let mut state = TryState::new(kind, node_timeout * node_timeouts, node_timeout, began);
     let mut permit = TryPermit::new(coordinator, began);
-    let permitted = permit.acquire(request.claim, state.deadline(), began);
+    let permitted = permit.acquire(request, state.deadline(), began);
     let mut step = state.start_attempt(permitted.await.map_err(TryError::Failed)?);
     loop {
         step = match step {
@@ -52,10 +52,10 @@ pub(crate) async fn try_acquire(
             TryStep::Pause(pause) => {
                 permit.give_back();
                 drain
-                    .interrupt(sleep(pause))
+                    .interrupt(request.cutoff, sleep(pause))
                     .await
                     .map_err(TryError::Failed)?;
-                let permitted = permit.acquire(request.claim, state.deadline(), nodes.now());
+                let permitted = permit.acquire(request, state.deadline(), nodes.now());
                 state.start_attempt(permitted.await.map_err(TryError::Failed)?)
             }
             TryStep::Held => return Err(TryError::Held(state.into_error())),

@@ -6,6 +6,7 @@
 #[cfg(unix)]
 #[allow(unreachable_pub, reason = "users have copied this text")]
 mod copied_recipe;
+mod drain;
 #[cfg(unix)]
 mod real_servers;
 mod run_every;

@@ -14,12 +14,12 @@ use crate::{JOB, SECOND, millis};
 
 type TickResult = Result<TickOutcome<()>, TickError<Infallible>>;
 
-async fn replica(cluster: &InProcessCluster) -> PeriodicJob {
+pub(crate) async fn replica(cluster: &InProcessCluster) -> PeriodicJob {
     cluster.connect().await.periodic_job(JOB).unwrap()
 }
 
 /// Runs a job that takes no time.
-async fn run(job: &PeriodicJob, tick: SystemTime) -> TickResult {
+pub(crate) async fn run(job: &PeriodicJob, tick: SystemTime) -> TickResult {
     job.run_once(tick, async |_, _| Ok(())).await
 }
 
@@ -149,22 +149,6 @@ async fn an_outage_delays_the_run_and_never_counts_as_a_claim() {
             other => panic!("{other:?}"),
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_client_that_drains_during_its_attempt_leaves_the_tick_to_others() {
-    let cluster = InProcessCluster::new();
-    let redlock = cluster.connect().await;
-    let job = redlock.periodic_job(JOB).unwrap();
-    cluster.delay(SECOND / 20);
-    let tick = cluster.now();
-    let (result, _) = tokio::join!(run(&job, tick), async {
-        sleep(SECOND / 100).await;
-        redlock.drain(SECOND * 20).await
-    });
-    assert_eq!(result, Err(TickError::NotClaimed(LockError::ShutDown)));
-    cluster.delay(Duration::ZERO);
-    assert_eq!(run(&replica(&cluster).await, tick).await, Ok(Ran(())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,6 +14,7 @@ fn a_lease_acquired_during_runtime_shutdown_is_refused() {
         let held = register_lease(
             &won(&coordinator, "job"),
             coordinator.nodes.settings.values.keep,
+            Cutoff::DrainBegins,
         );
         assert_eq!(held, Err(LockError::RuntimeEnded));
     }

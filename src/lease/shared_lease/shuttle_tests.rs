@@ -6,6 +6,7 @@ use shuttle::{future, thread};
 
 use super::*;
 use crate::error::LockError;
+use crate::lease::Cutoff;
 use crate::verification::shuttle_harness::{explore, with_client};
 
 pub(in crate::lease) const NODE: NodeId = NodeId(0);
@@ -19,7 +20,7 @@ pub(in crate::lease) fn hold(
         keep_alive: true,
         max_hold: None,
     };
-    crate::lease::renewer::register_lease(&lease, keep).map(|()| lease)
+    crate::lease::renewer::register_lease(&lease, keep, Cutoff::DrainBegins).map(|()| lease)
 }
 
 /// Watches the lease as its holder does: a lease that was over is never valid again.
