@@ -18,8 +18,9 @@ use crate::error::{LockError, RunError, SettingsError, TickError};
 use crate::lease::{Coordinator, Cutoff};
 use crate::protocol::{ScheduleState, ScheduleStep, SkippedTicks, TickTerms};
 
-/// The lateness covers a restart of the service and a quarantine of the nodes. The skew is far more
-/// than clocks with NTP have, and costs only a key that lives longer.
+/// The lateness covers a quick restart of the service. Nodes that lose their data must be back
+/// within 8 s, because their quarantine takes the other 22 s. The skew is far more than clocks with
+/// NTP have, and costs only a key that lives longer.
 const DEFAULT_TERMS: TickTerms = TickTerms {
     max_lateness: Duration::from_secs(30),
     tolerated_skew: Duration::from_secs(150),
@@ -41,6 +42,7 @@ const TICK_RESOLUTION: Duration = Duration::from_millis(1);
 ///
 /// # Defaults
 ///
+/// - [`offset`](Self::offset): zero
 /// - [`max_lateness`](Self::max_lateness): 30 s
 /// - [`tolerated_skew`](Self::tolerated_skew): 150 s
 /// - The other options are those of the lock `NAME`, and have the client's defaults.
@@ -70,6 +72,7 @@ const TICK_RESOLUTION: Duration = Duration::from_millis(1);
 #[doc(alias = "cron", alias = "schedule")]
 pub struct PeriodicJob {
     locking: LockOptions,
+    offset: Duration,
     terms: TickTerms,
 }
 
@@ -91,6 +94,7 @@ impl PeriodicJob {
         locking.cutoff = Cutoff::DrainEnds;
         let job = Self {
             locking,
+            offset: Duration::ZERO,
             terms: DEFAULT_TERMS,
         };
         // Reject a name that is too long once the time of a tick is appended.
@@ -98,8 +102,21 @@ impl PeriodicJob {
         Ok(job)
     }
 
+    /// Shifts the ticks of [`run_every`](Self::run_every) by this time, which must be less than the
+    /// interval. With an offset of three hours, a daily job runs at 03:00 UTC. The offset of a
+    /// weekly job counts from Thursday, 00:00 UTC. [`run_once`](Self::run_once) ignores the offset.
+    ///
+    /// Replicas with different offsets claim different ticks. During a rolling deploy that changes
+    /// the offset, the job runs at both times, though never concurrently. The interval of the
+    /// deploy can thus have two runs, or none if the new time has passed and the old one has not.
+    pub fn offset(mut self, offset: Duration) -> Self {
+        self.offset = offset;
+        self
+    }
+
     /// Sets how long after its time a tick may still be claimed, for example by a replica that has
-    /// just restarted, or that has had no quorum. Must be at least 1 ms.
+    /// just restarted, or that has had no quorum. Must be at least 1 ms. Give a daily job several
+    /// minutes, and nodes that keep its claim through a restart.
     ///
     /// A claim lasts for this time plus [`tolerated_skew`](Self::tolerated_skew), and must outlast
     /// the lateness of every other replica. So **raise the lateness in two deploys**: first raise
@@ -125,8 +142,9 @@ impl PeriodicJob {
     setters!();
 
     /// Returns a future that does what [`run_once`](Self::run_once) does at each multiple of
-    /// `interval` since 1970 (UTC), until the client [drains](crate::Redlock::drain). Spawn or
-    /// await it on every replica, with the same interval.
+    /// `interval` since 1970 (UTC) plus the [`offset`](Self::offset), until the client
+    /// [drains](crate::Redlock::drain). Spawn or await it on every replica, with the same interval
+    /// and offset.
     ///
     /// The first tick is the latest one, if that is within [`max_lateness`](Self::max_lateness), so
     /// that a restart does not lose it. A replica that falls behind tries its ticks in order. If it
@@ -162,6 +180,12 @@ impl PeriodicJob {
         E: fmt::Display,
     {
         ensure_resolvable("interval", interval)?;
+        ensure_in_range(
+            "offset",
+            self.offset,
+            self.offset < interval,
+            format_args!("less than the interval, {interval:?}"),
+        )?;
         self.check_options()?;
         Ok(self.run_schedule(interval, job))
     }
@@ -228,7 +252,7 @@ impl PeriodicJob {
     {
         let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
         nodes.counters.register_job(self.name());
-        let mut schedule = ScheduleState::new(interval, self.terms, self.now());
+        let mut schedule = ScheduleState::new(interval, self.offset, self.terms, self.now());
         while !drain.has_begun() {
             match schedule.next_step(self.now()) {
                 ScheduleStep::Sleep(time) => {
@@ -370,6 +394,7 @@ impl fmt::Debug for PeriodicJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PeriodicJob")
             .field("resource", &self.name())
+            .field("offset", &self.offset)
             .field("max_lateness", &self.terms.max_lateness)
             .field("tolerated_skew", &self.terms.tolerated_skew)
             .field("max_hold", &self.locking.keep.max_hold)

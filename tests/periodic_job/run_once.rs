@@ -230,6 +230,8 @@ async fn bad_options_get_an_error_before_any_tick_is_claimed() {
     };
     let error = schedule_error(job(), Duration::ZERO);
     assert_eq!(error.to_string(), "interval: 0ns; must be at least 1ms");
+    let error = schedule_error(job().offset(SECOND), SECOND).to_string();
+    assert_eq!(error, "offset: 1s; must be less than the interval, 1s");
     let tick = cluster.now();
     for (bad, name) in [
         (job().max_lateness(Duration::ZERO), "max_lateness"),

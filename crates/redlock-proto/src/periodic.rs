@@ -62,11 +62,12 @@ pub struct SkippedTicks {
     pub last: Duration,
 }
 
-/// The schedule of one replica. Its ticks are the multiples of an interval, and each of them is
-/// either tried or reported as skipped.
+/// The schedule of one replica. Its ticks are the multiples of an interval plus an offset, and each
+/// of them is either tried or reported as skipped.
 #[derive(Debug)]
 pub struct ScheduleState {
     interval: Duration,
+    offset: Duration,
     terms: TickTerms,
     next: Duration,
     /// The tick after the last one that had a claim. The schedule never goes back before it,
@@ -77,9 +78,10 @@ pub struct ScheduleState {
 
 impl ScheduleState {
     /// Starts with the latest tick, unless that is too late. `interval` must not be zero.
-    pub fn new(interval: Duration, terms: TickTerms, now: Duration) -> Self {
+    pub fn new(interval: Duration, offset: Duration, terms: TickTerms, now: Duration) -> Self {
         let mut this = Self {
             interval,
+            offset,
             terms,
             next: Duration::ZERO,
             unclaimed_from: Duration::ZERO,
@@ -127,6 +129,9 @@ impl ScheduleState {
     }
 
     fn first_tick(&self, now: Duration) -> Duration {
+        if now < self.offset {
+            return self.offset;
+        }
         let latest = self.latest_tick(now);
         if self.terms.is_too_late(latest, now) {
             return latest.saturating_add(self.interval);
@@ -134,8 +139,9 @@ impl ScheduleState {
         latest
     }
 
+    /// `now` must not be before the offset, which is the earliest tick.
     fn latest_tick(&self, now: Duration) -> Duration {
-        let since = now.as_nanos() % self.interval.as_nanos();
+        let since = (now - self.offset).as_nanos() % self.interval.as_nanos();
         // The cast is lossless until the year 2554, because `since` is at most `now`.
         now - Duration::from_nanos(since as u64)
     }

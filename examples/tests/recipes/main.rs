@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod cancellation;
+mod periodic_job;
 mod shutdown;
 
 #[allow(unreachable_pub, reason = "the recipes are the text of the manual")]
@@ -14,6 +15,7 @@ mod recipes {
     pub mod cancel_on_loss;
     pub mod detached_work;
     pub mod leader_loop;
+    pub mod nightly_job;
     #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod server_shutdown;
     pub mod worker_shutdown;

@@ -34,14 +34,22 @@ fn a_schedule_starts_with_the_latest_tick_unless_that_is_too_late() {
         (1, 1029, vec![Try(secs(1029))]),
         (u64::MAX, 1000, vec![]),
     ] {
-        let mut schedule = ScheduleState::new(secs(interval), TERMS, secs(now));
+        let mut schedule = ScheduleState::new(secs(interval), secs(0), TERMS, secs(now));
         assert_eq!(steps(&mut schedule, now), expected, "{interval} {now}");
     }
 }
 
 #[test]
+fn an_offset_shifts_the_ticks() {
+    for (now, first) in [(0, 90), (1000, 990), (1020, 1090), (1090, 1090)] {
+        let schedule = ScheduleState::new(secs(100), secs(90), TERMS, secs(now));
+        assert_eq!(schedule.next, secs(first), "{now}");
+    }
+}
+
+#[test]
 fn a_sleep_ends_at_the_tick_or_after_a_second() {
-    let mut schedule = ScheduleState::new(secs(100), TERMS, secs(1050));
+    let mut schedule = ScheduleState::new(secs(100), secs(0), TERMS, secs(1050));
     assert_eq!(schedule.next_step(secs(1050)), Sleep(secs(1)));
     let rest = Duration::from_millis(7);
     assert_eq!(schedule.next_step(secs(1100) - rest), Sleep(rest));
@@ -49,19 +57,19 @@ fn a_sleep_ends_at_the_tick_or_after_a_second() {
 
 #[test]
 fn a_replica_catches_up_within_the_lateness_and_starts_afresh_beyond_it() {
-    let mut schedule = ScheduleState::new(secs(10), TERMS, secs(1000));
+    let mut schedule = ScheduleState::new(secs(10), secs(0), TERMS, secs(1000));
     let expected = [1000, 1010, 1020].map(secs).map(Try);
     assert_eq!(steps(&mut schedule, 1029), expected);
     let expected = [Skip(skipped(1030, 89_990)), Try(secs(90_000))];
     assert_eq!(steps(&mut schedule, 90_005), expected);
 
-    let mut schedule = ScheduleState::new(secs(100), TERMS, secs(1050));
+    let mut schedule = ScheduleState::new(secs(100), secs(0), TERMS, secs(1050));
     assert_eq!(steps(&mut schedule, 1130), [Skip(skipped(1100, 1100))]);
 }
 
 #[test]
 fn a_clock_that_goes_back_repeats_no_claimed_tick() {
-    let mut schedule = ScheduleState::new(secs(10), TERMS, secs(1000));
+    let mut schedule = ScheduleState::new(secs(10), secs(0), TERMS, secs(1000));
     assert_eq!(steps(&mut schedule, 1000), [Try(secs(1000))]);
     schedule.handle_claimed(secs(1000));
     assert_eq!(steps(&mut schedule, 970), []);
@@ -73,7 +81,7 @@ fn a_clock_that_goes_back_repeats_no_claimed_tick() {
 /// The client refuses to claim a tick while its clock is far from the nodes' clocks.
 #[test]
 fn a_schedule_resumes_when_a_clock_that_was_far_ahead_is_corrected() {
-    let mut schedule = ScheduleState::new(secs(10), TERMS, secs(1000));
+    let mut schedule = ScheduleState::new(secs(10), secs(0), TERMS, secs(1000));
     steps(&mut schedule, 1000);
     schedule.handle_claimed(secs(1000));
     steps(&mut schedule, 90_000);
@@ -88,7 +96,7 @@ fn the_end_reports_the_ticks_that_are_due() {
         (1100, Some(skipped(1100, 1100))),
         (1250, Some(skipped(1100, 1200))),
     ] {
-        let schedule = ScheduleState::new(secs(100), TERMS, secs(1050));
+        let schedule = ScheduleState::new(secs(100), secs(0), TERMS, secs(1050));
         assert_eq!(schedule.end(secs(now)), expected);
     }
 }
@@ -112,11 +120,12 @@ proptest! {
     #[test]
     fn each_tick_is_tried_in_time_or_skipped_exactly_once(
         interval in 1..100u64,
+        offset in 0..100u64,
         advances in prop::collection::vec(0..200u64, 1..50),
     ) {
-        let mut now = 1000 * interval;
+        let mut now = 1000 * interval + offset;
         let mut expected = secs(now);
-        let mut schedule = ScheduleState::new(secs(interval), TERMS, secs(now));
+        let mut schedule = ScheduleState::new(secs(interval), secs(offset), TERMS, secs(now));
         for advance in advances {
             now += advance;
             for step in steps(&mut schedule, now) {
