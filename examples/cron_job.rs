@@ -70,7 +70,7 @@ async fn run_demo() -> Result<()> {
             cluster.kill(0)?;
         }
         println!("The {night} night:");
-        let tick = UNIX_EPOCH + UNIX_EPOCH.elapsed()?;
+        let tick = UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed()?.as_secs());
         let mut hosts = JoinSet::new();
         for (host, late) in [("alpha", 0), ("beta", 10), ("gamma", 500), ("delta", 1500)] {
             let redlock = Redlock::builder()

@@ -5,6 +5,7 @@ use std::any::Any;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt as _;
@@ -74,6 +75,8 @@ pub struct PeriodicJob {
     locking: LockOptions,
     offset: Duration,
     terms: TickTerms,
+    /// Whether this job or a clone has warned of a tick that looks like a clock reading.
+    has_warned: Arc<AtomicBool>,
 }
 
 /// The outcome of [`PeriodicJob::run_once`].
@@ -96,6 +99,7 @@ impl PeriodicJob {
             locking,
             offset: Duration::ZERO,
             terms: DEFAULT_TERMS,
+            has_warned: Arc::default(),
         };
         // Reject a name that is too long once the time of a tick is appended.
         job.claim_options(job.now())?;
@@ -191,8 +195,12 @@ impl PeriodicJob {
     }
 
     /// Runs `job` for the scheduled time `tick`, unless another replica has claimed that tick. Use
-    /// this if you have a scheduler. All replicas must pass the same time, to the millisecond: pass
-    /// the scheduled time, never the current time. The call does not wait for that time.
+    /// this if you have a scheduler. All replicas must pass the same time, to the millisecond. The
+    /// call does not wait for that time.
+    ///
+    /// **With the current time as the tick, every replica runs the job.** Many schedulers provide
+    /// only that time, so [round it down](crate::manual::guide#your-own-scheduler). A job and its
+    /// clones log one warning if a tick has a fraction of a millisecond.
     ///
     /// The job gets the tick, and the guard of the lock with the job's name, which has the fencing
     /// token. If that lock is lost, the job is dropped at its current await point, as in
@@ -235,6 +243,18 @@ impl PeriodicJob {
         F: AsyncFnOnce(SystemTime, &Guard) -> Result<T, E>,
     {
         self.check_options().map_err(TickError::NotClaimed)?;
+        self.warn_of_clock_reading(tick);
+        self.run_tick(tick, job).await
+    }
+
+    async fn run_tick<T, E, F>(
+        &self,
+        tick: SystemTime,
+        job: F,
+    ) -> Result<TickOutcome<T>, TickError<E>>
+    where
+        F: AsyncFnOnce(SystemTime, &Guard) -> Result<T, E>,
+    {
         let counters = &self.locking.coordinator.nodes.counters;
         counters.register_job(self.name());
         let Some(guard) = self.start_tick(tick).await? else {
@@ -253,13 +273,19 @@ impl PeriodicJob {
         let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
         nodes.counters.register_job(self.name());
         let mut schedule = ScheduleState::new(interval, self.offset, self.terms, self.now());
+        let first = schedule.next_tick().as_millis();
+        tracing::info!(
+            resource = self.name(),
+            first,
+            "schedule started; this replica tries no tick before the first"
+        );
         while !drain.has_begun() {
             match schedule.next_step(self.now()) {
                 ScheduleStep::Sleep(time) => {
                     let _ = drain.interrupt(Cutoff::DrainBegins, sleep(time)).await;
                 }
                 ScheduleStep::Try(tick) => {
-                    let result = self.run_once(UNIX_EPOCH + tick, &mut job).await;
+                    let result = self.run_tick(UNIX_EPOCH + tick, &mut job).await;
                     if !matches!(
                         result,
                         Err(TickError::TooLate { .. } | TickError::NotClaimed(_))
@@ -369,6 +395,19 @@ impl PeriodicJob {
             });
         }
         Ok(())
+    }
+
+    fn warn_of_clock_reading(&self, tick: SystemTime) {
+        let tick = tick.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let is_round = tick.as_nanos().is_multiple_of(TICK_RESOLUTION.as_nanos());
+        if !is_round && !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                resource = self.name(),
+                tick = tick.as_millis(),
+                "the tick looks like a clock reading, so every replica may run the job; round it \
+                 down to the scheduled time"
+            );
+        }
     }
 
     fn log_skipped(&self, ticks: SkippedTicks) {

@@ -9,8 +9,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use redlock_quorum::testing::InProcessCluster;
 use redlock_quorum::{Drained, Guard, Redlock};
 use tokio::task::JoinHandle;
-use tokio::time::{advance, sleep};
+use tokio::time::{advance, sleep, timeout};
 
+use crate::run_once::run;
 use crate::{JOB, SECOND, millis};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -33,10 +34,17 @@ impl io::Write for ThreadLog {
 }
 
 /// The lines that the periodic jobs of this test have logged.
-fn log() -> Vec<String> {
+fn full_log() -> Vec<String> {
     let log = String::from_utf8(LOG.with_borrow(Vec::clone)).unwrap();
     let lines = log.lines().filter(|line| line.contains("::periodic_job:"));
     lines.map(str::to_owned).collect()
+}
+
+/// The warnings and errors among those lines.
+fn log() -> Vec<String> {
+    let mut lines = full_log();
+    lines.retain(|line| !line.contains(" INFO "));
+    lines
 }
 
 /// Whether a line reports the tick, by itself or in a range.
@@ -197,6 +205,34 @@ async fn a_restart_across_a_tick_runs_that_tick_once() {
     service.until(2, 5).await;
     assert_eq!(service.finished(), [0, 1, 2]);
     assert_eq!(log(), [""; 0]);
+}
+
+/// The bug: no log explained why a tick had not run, if all replicas started too late for it.
+#[tokio::test(start_paused = true)]
+async fn a_replica_logs_its_first_tick() {
+    let service = Service::new(quick).await;
+    service.until(0, 5).await;
+    service.start_replica().await;
+    service.until(0, 6).await;
+    let first = format!(" first={}", millis(service.tick_0 + INTERVAL));
+    assert!(full_log().concat().ends_with(&first), "{:#?}", full_log());
+}
+
+/// The bug: a scheduler passed the time at which it woke, and every replica ran the job silently.
+#[tokio::test(start_paused = true)]
+async fn only_a_clock_reading_as_the_tick_causes_a_warning_and_only_once() {
+    let service = Service::new(quick).await;
+    let job = service.cluster.connect().await.periodic_job(JOB).unwrap();
+    let thirds = job
+        .clone()
+        .run_every(SECOND / 3, async |_, _| anyhow::Ok(()));
+    timeout(SECOND, thirds.unwrap()).await.unwrap_err();
+    for (micros, warnings) in [(0, 0), (1000, 0), (2345, 1), (3456, 1)] {
+        let tick = service.tick_0 + Duration::from_micros(micros);
+        run(&job.clone(), tick).await.unwrap();
+        assert_eq!(log().len(), warnings, "{:#?}", log());
+    }
+    assert!(log()[0].contains("looks like a clock reading"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -91,6 +91,10 @@ impl ScheduleState {
         this
     }
 
+    pub fn next_tick(&self) -> Duration {
+        self.next
+    }
+
     pub fn next_step(&mut self, now: Duration) -> ScheduleStep {
         let went_back = self.last_reading.saturating_sub(now);
         self.last_reading = now;
