@@ -124,8 +124,9 @@ impl PeriodicJob {
     ///
     /// A claim lasts for this time plus [`tolerated_skew`](Self::tolerated_skew), and must outlast
     /// the lateness of every other replica. So **raise the lateness in two deploys**: first raise
-    /// `tolerated_skew` by the same amount, and once all replicas have it, raise the lateness and
-    /// restore the skew. To lower the lateness, take the same steps backwards.
+    /// `tolerated_skew` by the same amount. Once all replicas have it, wait for the new lateness
+    /// plus the usual skew. Then raise the lateness and restore the skew. To lower the lateness,
+    /// take the same steps backwards, without the wait.
     pub fn max_lateness(mut self, max_lateness: Duration) -> Self {
         self.terms.max_lateness = max_lateness;
         self

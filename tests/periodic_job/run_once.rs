@@ -97,6 +97,27 @@ async fn raising_the_lateness_repeats_no_tick_in_two_deploys_but_does_in_one() {
     assert!(repeats(old, new.0).await);
 }
 
+/// The bug: the guide had no wait between the deploys. A replica of the second deploy accepted a
+/// tick from before the first, whose claim had expired.
+#[tokio::test(start_paused = true)]
+async fn the_wait_in_the_guide_is_just_long_enough_for_raising_the_lateness() {
+    let guide = include_str!("../../docs/guide.md");
+    let (_, procedure) = guide.split_once("`max_lateness` in two deploys").unwrap();
+    let mut times = procedure.split(' ').filter_map(|word| word.parse().ok());
+    let [old, new, raised_skew, wait, skew] =
+        [(); 5].map(|()| Duration::from_secs(times.next().unwrap()));
+    assert_eq!(old + raised_skew, new + skew);
+    for (waited, is_repeated) in [(wait, false), (wait - SECOND * 5, true)] {
+        let cluster = InProcessCluster::new();
+        let before = replica(&cluster).await.max_lateness(old);
+        let tick = cluster.now();
+        assert_eq!(run(&before.tolerated_skew(skew), tick).await, Ok(Ran(())));
+        sleep(waited).await;
+        let behind = replica(&cluster).await.max_lateness(new + skew);
+        assert_eq!(run(&behind, tick).await == Ok(Ran(())), is_repeated);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_claim_lasts_180_s_after_its_tick_whatever_max_hold_is() {
     for early in [0, 600] {
