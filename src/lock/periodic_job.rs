@@ -161,7 +161,8 @@ impl PeriodicJob {
     /// `redlock_job_last_success_timestamp_seconds` has the time of the last successful run.
     ///
     /// Write the job as `async |tick, guard| { … }` or `async move |tick, guard| { … }`, or pass an
-    /// `async fn`.
+    /// `async fn`. A plain closure must name the type `&Guard`. If the compiler says that "`Send` is
+    /// not general enough", see [the forms that compile](crate::manual::guide#write-the-job).
     ///
     /// # Errors
     ///

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redlock_quorum::testing::InProcessCluster;
-use redlock_quorum::{Drained, Guard, Redlock};
+use redlock_quorum::{Drained, Guard, PeriodicJob, Redlock};
 use tokio::task::JoinHandle;
 use tokio::time::{advance, sleep, timeout};
 
@@ -334,4 +334,46 @@ async fn each_form_of_a_job_can_be_spawned() {
     for task in tasks {
         task.await.unwrap();
     }
+}
+
+/// The forms of docs/guide.md, "Write the job".
+#[tokio::test(start_paused = true)]
+async fn a_spawned_method_can_schedule_a_job() {
+    struct Sweeper {
+        store: Arc<dyn Fn() -> io::Result<()> + Send + Sync>,
+    }
+    impl Sweeper {
+        async fn sweep(&self) -> io::Result<()> {
+            sleep(SECOND).await;
+            (self.store)()
+        }
+
+        async fn run(self: Arc<Self>, job: PeriodicJob) -> anyhow::Result<()> {
+            job.run_every(SECOND, async move |_, _| self.sweep().await)?
+                .await;
+            Ok(())
+        }
+
+        async fn spawn(&self, job: PeriodicJob) -> anyhow::Result<()> {
+            let store = Arc::clone(&self.store);
+            let task = tokio::spawn(job.run_every(SECOND, async move |_, _| store())?);
+            Ok(task.await?)
+        }
+    }
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let job = redlock.periodic_job(JOB).unwrap();
+    let store = Arc::new(|| Ok(()));
+    let sweeper = Arc::new(Sweeper { store });
+    let plain = job
+        .clone()
+        .run_every(SECOND, |_, _: &Guard| async { anyhow::Ok(()) });
+    let plain = tokio::spawn(plain.unwrap());
+    let owning = tokio::spawn(Arc::clone(&sweeper).run(job.clone()));
+    let spawning = tokio::spawn(async move { sweeper.spawn(job).await });
+    sleep(SECOND * 3).await;
+    redlock.drain(SECOND * 20).await;
+    plain.await.unwrap();
+    owning.await.unwrap().unwrap();
+    spawning.await.unwrap().unwrap();
 }
