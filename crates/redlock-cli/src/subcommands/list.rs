@@ -22,6 +22,9 @@ use crate::watch::{self, View, WatchArgs};
 /// The maximum number of names that are inspected. Each name costs a request to every node.
 const INSPECTED_NAMES_MAX: usize = 1000;
 
+/// The length of a tick, which is in milliseconds since 1970, from 2001 until 2286.
+const TICK_DIGITS: usize = 13;
+
 /// The name of a dummy semaphore, which is inspected to test whether the listing is complete.
 /// Nobody acquires it, so its slot should be reported as free. If it is reported as unknown, a real
 /// lock could also be held without any node listing it. Every Redis user that may take locks can
@@ -35,6 +38,7 @@ const PROTECTED_TTL_MAX: Duration = Duration::from_secs(20);
 
 const HELD_GAUGE_HELP: &str = "How long the lock has been held, unless its job has finished";
 const EXIT_CODE_GAUGE_HELP: &str = "Exit code of the finished job that still keeps the lock";
+const LEFT_OUT_GAUGE_HELP: &str = "Names that were found but not inspected, and so have no gauges";
 
 /// The footnote for the locks that are marked with `*`.
 const LONG_TTL_FOOTNOTE: &str = "If this lock is not renewed, a restart of the nodes may lose it. Stop each node with \
@@ -46,7 +50,7 @@ List the locks and semaphore slots that are currently held
 Scans all keys of the nodes in batches of 1,000, so the Redis user needs the `+scan` permission. \
 Any string key that has an expiry and is on a quorum of the nodes is listed as a lock. If the \
 nodes also store application data, pass a PREFIX that only locks have. The key_prefix setting is \
-prepended to PREFIX.
+prepended to PREFIX. At most 1,000 names are inspected, and the claims of periodic jobs last.
 
 A job that has finished but still keeps its lock (`redlock run --hold-at-least`) has a sixth \
 column, ENDED. It shows when the job finished, and the exit code if the job failed.
@@ -113,7 +117,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let redlock = settings.clone().connect().await;
     if prometheus {
         let listed = find_locks(&redlock, &settings, &prefix).await?;
-        output::print(&listed.as_gauges())?;
+        output::print(&listed.as_gauges(&prefix))?;
         return Ok(listed.exit);
     }
     let refresh = async || {
@@ -139,6 +143,9 @@ async fn find_locks(
         }
     }
     let left_out = names.len().saturating_sub(INSPECTED_NAMES_MAX);
+    // A periodic job leaves many claims, which must not displace the locks that have a holder.
+    let mut names = Vec::from_iter(names);
+    names.sort_by_key(|name| looks_like_claim(name));
     let mut inspections = JoinSet::new();
     for name in names.into_iter().take(INSPECTED_NAMES_MAX) {
         inspections.spawn(inspect_name(redlock.clone(), name));
@@ -184,6 +191,12 @@ async fn find_locks(
         },
         nodes: Vec::new(),
     })
+}
+
+/// Whether `name` has the form `JOB:TICK`, with which a periodic job claims a tick.
+fn looks_like_claim(name: &str) -> bool {
+    name.rsplit_once(':')
+        .is_some_and(|(_, tick)| tick.len() == TICK_DIGITS && tick.parse::<u64>().is_ok())
 }
 
 /// Inspects the lock and the semaphore slots called `name`. Returns a row for each of them that is
@@ -272,22 +285,7 @@ impl View for LockListing {
         if is_any_long {
             let _ = writeln!(text, "\n{}", medium.fill("* ", LONG_TTL_FOOTNOTE));
         }
-        let mut unknown = self.failures.clone();
-        if let Some(row) = self.unknown.first() {
-            let titles: Vec<_> = self.unknown.iter().map(Row::display_name).collect();
-            let why = explain_unknown_state(&row.lock);
-            unknown.push(format!(
-                "the holders of {} are unknown: {why}",
-                titles.join(", ")
-            ));
-        }
-        if self.left_out > 0 {
-            unknown.push(format!(
-                "{} more names were not inspected; pass a PREFIX that only locks have",
-                self.left_out
-            ));
-        }
-        for what in unknown {
+        for what in self.omissions() {
             let line = medium.paragraph("this list may be incomplete", Tone::Bad, &what);
             let _ = writeln!(text, "\n{line}");
         }
@@ -309,9 +307,29 @@ impl View for LockListing {
 }
 
 impl LockListing {
+    /// Describes what the list may lack.
+    fn omissions(&self) -> Vec<String> {
+        let mut unknown = self.failures.clone();
+        if let Some(row) = self.unknown.first() {
+            let titles: Vec<_> = self.unknown.iter().map(Row::display_name).collect();
+            let why = explain_unknown_state(&row.lock);
+            unknown.push(format!(
+                "the holders of {} are unknown: {why}",
+                titles.join(", ")
+            ));
+        }
+        if self.left_out > 0 {
+            unknown.push(format!(
+                "{} more names were not inspected; pass a PREFIX that only locks have",
+                self.left_out
+            ));
+        }
+        unknown
+    }
+
     /// Formats the held locks as Prometheus gauges. If a lock's job has ended and left it to
     /// expire, the gauge is the job's exit code. For any other lock, it is the time held.
-    fn as_gauges(&self) -> String {
+    fn as_gauges(&self, prefix: &str) -> String {
         let mut held = String::new();
         write_gauge_header(&mut held, "redlock_lock_held_seconds", HELD_GAUGE_HELP);
         let mut codes = String::new();
@@ -332,7 +350,23 @@ impl LockListing {
                 );
             }
         }
-        held + &codes
+        held + &codes + &self.omissions_for_prometheus(prefix)
+    }
+
+    /// Formats what the gauges may lack. This is not for stderr, which cron would mail each minute.
+    fn omissions_for_prometheus(&self, prefix: &str) -> String {
+        let mut text = String::new();
+        for what in self.omissions() {
+            let what = what.replace('\n', " ");
+            let _ = writeln!(text, "# this list may be incomplete: {what}");
+        }
+        if self.left_out > 0 {
+            let gauge = "redlock_list_left_out";
+            let prefix = escape_label_value(prefix);
+            write_gauge_header(&mut text, gauge, LEFT_OUT_GAUGE_HELP);
+            let _ = writeln!(text, "{gauge}{{prefix=\"{prefix}\"}} {}", self.left_out);
+        }
+        text
     }
 }
 

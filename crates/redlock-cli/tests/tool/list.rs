@@ -113,3 +113,23 @@ fn list_says_it_may_be_incomplete_if_there_are_too_many_keys_to_inspect() {
     );
     scene.json("list z", 0, &json!({ "locks": [{ "key": "zeta" }] }));
 }
+
+/// The bug: the claims of periodic jobs used up the names, and the gauges omitted the held locks
+/// without a sign.
+#[test]
+fn claims_do_not_displace_a_held_lock_and_each_format_reports_the_names_left_out() {
+    let scene = Scene::new(1);
+    scene.all(
+        r#"EVAL 'for i = 1, 1100 do redis.call("SET", "lock:report:" .. i .. ":1800000000000", "x", "EX", 3600) end' 0"#,
+    );
+    let _holder = hold(&scene, "a", "lock:stock");
+    scene
+        .run("list lock:")
+        .prints(0, "…\nlock:stock\t…101 more names were not inspected…");
+    scene.json("list lock:", 0, &json!({ "left_out": 101 }));
+    scene.run("list --prometheus lock:").prints(
+        0,
+        "…\nredlock_lock_held_seconds{lock=\"lock:stock\"} …\n# this list may be incomplete: 101 more \
+         names…\nredlock_list_left_out{prefix=\"lock:\"} 101\n",
+    );
+}
