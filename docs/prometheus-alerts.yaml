@@ -80,11 +80,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Clients on {{ $labels.instance }} cannot acquire locks, because they have no quorum
-      # 26 hours suit a daily job. The range covers replicas that have restarted, and the last line spares a new job.
+      # 26 hours suit a daily job. The range covers replicas that are gone, and the last line spares a new job.
       - alert: RedlockPeriodicJobOverdue
         expr: >-
-          time() - max by (lock) (max_over_time(redlock_job_last_success_timestamp_seconds[26h])) > 26 * 3600
-          and on (lock) last_over_time(redlock_job_last_success_timestamp_seconds[1d] offset 26h)
+          time() - max by (lock, job, namespace) (max_over_time(redlock_job_last_success_timestamp_seconds[7d])) > 26 * 3600
+          and on (lock, job, namespace) last_over_time(redlock_job_last_success_timestamp_seconds[6d] offset 26h)
         labels: { severity: warning }
         annotations:
           summary: The periodic job {{ $labels.lock }} has not succeeded on any replica for 26 hours

@@ -140,3 +140,24 @@ tests:
             exp_annotations: { summary: The periodic job stops has not succeeded on any replica for 26 hours }
           - exp_labels: { severity: warning, lock: never }
             exp_annotations: { summary: The periodic job never has not succeeded on any replica for 26 hours }
+
+  - name: a periodic job whose replicas are all gone, and one that succeeds only in staging and in another service
+    interval: 1h
+    input_series:
+      - series: redlock_job_last_success_timestamp_seconds{lock="gone", job="shop", namespace="production"}
+        values: 0 3600
+      - series: redlock_job_last_success_timestamp_seconds{lock="report", job="shop", namespace="production"}
+        values: 0 3600x59
+      - series: redlock_job_last_success_timestamp_seconds{lock="report", job="shop", namespace="staging"}
+        values: 0+3600x60
+      - series: redlock_job_last_success_timestamp_seconds{lock="report", job="billing", namespace="production"}
+        values: 0+3600x60
+    alert_rule_test:
+      - { alertname: RedlockPeriodicJobOverdue, eval_time: 26h, exp_alerts: [] }
+      - alertname: RedlockPeriodicJobOverdue
+        eval_time: 60h
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: gone, job: shop, namespace: production }
+            exp_annotations: { summary: The periodic job gone has not succeeded on any replica for 26 hours }
+          - exp_labels: { severity: warning, lock: report, job: shop, namespace: production }
+            exp_annotations: { summary: The periodic job report has not succeeded on any replica for 26 hours }
