@@ -45,6 +45,21 @@ fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
     scene.assert_no_keys();
 }
 
+/// The bug: the gauges were sampled as the job started, so its exit code was never exported.
+#[test]
+fn the_documented_gauges_are_sampled_shortly_before_the_lock_of_the_minutely_job_ends() {
+    let seconds = |page: &str, line_has: &str, option: &str| -> u32 {
+        let line = page.lines().find(|line| line.contains(line_has)).unwrap();
+        let value = line.split(' ').skip_while(|word| *word != option).nth(1);
+        value.unwrap().trim_end_matches('s').parse().unwrap()
+    };
+    let run = include_str!("../../../../docs/run.md");
+    let monitoring = include_str!("../../../../docs/monitoring.md");
+    let held = seconds(run, "job:minutely", "--hold-at-least");
+    let sampled = seconds(monitoring, "--prometheus job:", "sleep");
+    assert!((held - 10..held).contains(&sampled));
+}
+
 /// A job hangs, or an operator has rerun its crontab line by hand. The bug: all later runs were
 /// skipped silently, so cron sent no mail.
 #[test]
