@@ -9,16 +9,12 @@
 //! if the job ran once per night. With `REDLOCK_NODES` set to comma-separated URLs, the example is
 //! one replica, and schedules the job every two seconds until SIGTERM.
 
-#![allow(unreachable_pub, reason = "the recipes are the text of the guide")]
-
-#[path = "recipes/worker_shutdown.rs"]
-mod worker_shutdown;
-
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use redlock_quorum::testing::LocalCluster;
-use redlock_quorum::{Guard, Redlock, TickOutcome};
+use redlock_quorum::{Drained, Guard, Redlock, TickOutcome};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 const JOB: &str = "lock:report";
@@ -41,9 +37,14 @@ async fn run_replica(nodes: &str) -> Result<()> {
         .init();
     let redlock = Redlock::connect(nodes.split(',')).await?;
     let job = redlock.periodic_job(JOB)?.max_hold(MAX_HOLD);
+    // Install the handler first. The first run can begin at once, and SIGTERM would kill it.
+    let mut sigterm = signal(SignalKind::terminate())?;
     let schedule = tokio::spawn(job.run_every(INTERVAL, make_report)?);
-    worker_shutdown::drain_on_sigterm(redlock).await?;
-    Ok(schedule.await?)
+    sigterm.recv().await;
+    let drained = redlock.drain(Duration::from_secs(25)).await;
+    schedule.await?;
+    ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
+    Ok(())
 }
 
 async fn make_report(tick: SystemTime, guard: &Guard) -> Result<()> {
