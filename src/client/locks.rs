@@ -33,6 +33,10 @@ impl Redlock {
     /// wait, unless [`max_wait`](Lock::max_wait) is set on the returned future. Any other failure,
     /// such as too few reachable nodes, is an error.
     ///
+    /// If the nodes are slow, or simultaneous calls split the votes, the call can take four times
+    /// `node_timeout`, plus its last attempt. It does not outlast connections that have died
+    /// silently, so a serverless function should use [`lock`](Redlock::lock), and allow it 5 s.
+    ///
     /// Keep the guard in a variable while you work. Both `is_some()` and `let Some(_) = ... else`
     /// drop the guard, which releases the lock immediately. Also avoid `if let Ok(guard) = ...`,
     /// which is common with the standard library's mutex. Here that pattern also matches

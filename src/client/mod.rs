@@ -33,6 +33,9 @@ pub use token_lock::{Taking, TokenLock};
 /// releases are finished. A guard may outlive its `Redlock`: the guard keeps working, and its lease
 /// is still renewed.
 ///
+/// With a tight CPU quota, bound the number of concurrent lock calls. A throttled client misses its
+/// timeouts, and its retries can then use up the quota.
+///
 /// **Connect once in each tokio runtime.** In particular, do not share a client between
 /// `#[tokio::test]`s through a static. The background tasks run in the runtime in which the client
 /// was connected. Locks may be acquired and held in other runtimes as long as the client's runtime

@@ -305,6 +305,8 @@ macro_rules! lock_methods {
             /// Acquires the lock if it is free. Takes at most `node_timeout`, and never waits for
             /// another owner. If simultaneous callers split the nodes' votes, they retry within that
             /// time, so that one of them gets the lock.
+            /// [`Redlock::try_lock`](crate::Redlock::try_lock), which also confirms that there is a
+            /// holder, can take about four times as long.
             ///
             /// If this client is waiting for the lock, or knows from an earlier attempt that it is
             /// contended, the attempt does not overtake the waiters: it fails even while the lock
