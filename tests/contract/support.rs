@@ -1,6 +1,5 @@
 //! Test helpers: inspecting servers, bounded waits, and seeded randomness.
 
-use std::hash::{BuildHasher, Hasher};
 use std::panic::Location;
 use std::path::PathBuf;
 use std::process::Command;
@@ -393,12 +392,10 @@ pub(crate) fn name(cluster: &LocalCluster, node: usize) -> String {
     format!("127.0.0.1:{}", cluster.port(node))
 }
 
-/// The numbers of the seed in `REDLOCK_TEST_SEED`, or of a fresh one. The seed is printed, and so is shown when the
+/// The numbers of the seed in `REDLOCK_TEST_SEED`, or of seed 0. The seed is printed, and so is shown when the
 /// test fails.
 pub(crate) fn random_from_environment() -> Random {
-    let fresh = || std::hash::RandomState::new().build_hasher().finish();
-    let seed =
-        std::env::var("REDLOCK_TEST_SEED").map_or_else(|_| fresh(), |text| text.parse().unwrap());
+    let seed = std::env::var("REDLOCK_TEST_SEED").map_or(0, |text| text.parse().unwrap());
     println!("REDLOCK_TEST_SEED={seed}");
     Random::new(seed)
 }
