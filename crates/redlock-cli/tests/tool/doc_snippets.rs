@@ -77,6 +77,7 @@ fn play(scene: &Scene, line: &str) -> Ended {
         .replace("/usr/local/bin/redlock", env!("CARGO_BIN_EXE_redlock"))
         .replace("/etc/redlock.toml", "redlock.toml")
         .replace("/usr/local/bin/", "/bin/true ")
+        .replace("sleep 45", "true")
         .replace("/var/lib/node_exporter", ".");
     let mut cron = shell(&command);
     let cron = scene.environment(&mut cron);
