@@ -32,7 +32,7 @@ shop         5  pages make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-
 schedules    5  code  make schedules
 fuzz         5  code  make fuzz
 platforms    5  code  sh scripts/platforms.sh musl
-planted      6  code  make planted
+planted      8  pages make planted
 simulation   6  code  make sim SEEDS=2000
 image        6  pages sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
 docker       8  pages make docker-test
