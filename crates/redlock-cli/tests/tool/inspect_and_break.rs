@@ -1,6 +1,7 @@
 //! `redlock inspect` and `redlock break`.
 
 use redlock_testing::Data;
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::support::{Running, Scene, assert_like};
@@ -67,7 +68,10 @@ fn break_removes_the_lock_and_its_holder_sees_the_loss() {
     let silent = json!({ "removal": null, "failure": "unreachable…" });
     let nodes = json!([removed, removed, removed, removed, silent]);
     let broken = json!({ "result": "broken", "before": { "owner": "me" }, "nodes": nodes });
+    // The holder could notice its loss, and release the last key before `break` removes it.
+    holder.signal(Signal::STOP);
     scene.json("break --yes k", 0, &broken);
+    holder.signal(Signal::CONT);
     holder.finish().tells(74, "…was lost…");
     scene.hold("k", &[0, 1, 2]);
     let absent = json!({ "removal": "absent" });

@@ -5,7 +5,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Ended, Scene, assert_like};
+use crate::support::{Ended, Running, Scene, assert_like};
 
 /// The output of a released version: a command line, its exit code, and its JSON object. Each array
 /// has one element of each shape.
@@ -142,15 +142,15 @@ fn exit_codes_stay_compatible() {
 fn json_output_stays_compatible() {
     let scene = Scene::new(3);
     scene.write("wrong.toml", "tll = 5\n");
+    let job = scene.holder("run --ttl 20s job", "lock");
     let _holders = [
-        scene.holder("run job", "lock"),
         scene.holder("run --shared index", "reader"),
         scene.holder("run --slots 2 exports", "slot"),
         scene.holder("elect --value 10.0.0.7:80 scheduler", "leader"),
     ];
-    check_objects(&scene, "all nodes are up");
+    check_objects(&scene, &job, "all nodes are up");
     scene.kill(&[2]);
-    check_objects(&scene, "a node is down");
+    check_objects(&scene, &job, "a node is down");
 }
 
 #[test]
@@ -174,9 +174,14 @@ fn printed(when: &str) -> Vec<Value> {
     serde_json::from_value(printed[when].take()).unwrap()
 }
 
-fn check_objects(scene: &Scene, when: &str) {
+fn check_objects(scene: &Scene, job: &Running, when: &str) {
     for expected in printed(when) {
-        let ended = scene.shell(expected["line"].as_str().unwrap()).finish();
+        let line = expected["line"].as_str().unwrap();
+        if line == "redlock break --json --yes job" {
+            // The holder could notice its loss, and release the last key before `break` removes it.
+            job.signal(Signal::STOP);
+        }
+        let ended = scene.shell(line).finish();
         compare(&ended, &expected);
     }
 }
