@@ -427,16 +427,20 @@ impl NodeGroup {
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
     /// before this call. `handle` is called with the vote of each reply that is awaited.
+    ///
+    /// The stall timeout follows the command's `ttl` if that is shorter than the client's, so that
+    /// a dead connection is replaced before the keys expire. No watchdog repeats an extension.
     pub(crate) fn send_extension<H: Fn(NodeId, Vote) + Clone>(
         &self,
         nodes: NodeSet,
         command: &Command<KeyReply>,
-        key_ttl: Ttl,
+        ttl: Ttl,
         sent_at: Moment,
         handle: H,
     ) -> Fanout<impl Future<Output = Reply<KeyReply>> + Unpin + use<H>> {
-        let link_to = |node: &Node| self.link_to_prolong(node, key_ttl);
-        self.fan_out(nodes, link_to, |node, link| {
+        let timeouts = SilenceTimeouts::new(self.settings.node_timeout(), ttl);
+        self.fan_out(nodes, Node::open_link, |node, link| {
+            link.mux.limit_stall_timeout(timeouts.stalled);
             let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
             link.mux.send(command.clone()).map(move |reply| {
@@ -445,21 +449,6 @@ impl NodeGroup {
                 reply
             })
         })
-    }
-
-    /// Returns the connection for a command that must arrive before keys with `key_ttl` expire.
-    ///
-    /// The stall timeout follows that TTL if it is shorter than the client's, so that a dead
-    /// connection is replaced in time. The watchdog repeats only renewals.
-    pub(crate) fn link_to_prolong(
-        &self,
-        node: &Node,
-        key_ttl: Ttl,
-    ) -> Result<Arc<Link>, NodeFailure> {
-        let link = node.open_link()?;
-        let timeouts = SilenceTimeouts::new(self.settings.node_timeout(), key_ttl);
-        link.mux.limit_stall_timeout(timeouts.stalled);
-        Ok(link)
     }
 
     /// Starts a round by calling `send` for each of the given nodes that has a connection, according

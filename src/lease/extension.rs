@@ -1,7 +1,6 @@
 //! The holder's operations that change the keys of a held lease: extend and downgrade.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::loss_errors::{already_ended_error, extend_error};
 use super::shared_lease::SharedLease;
@@ -27,15 +26,13 @@ impl SharedLease {
         let command = extend(claim, &self.token, ttl);
         let lease = Arc::downgrade(self);
         let all = nodes.settings.quorum.all_nodes();
-        let key_ttl = ttl.min(self.key_ttl(sent_at.until(deadline)));
-        let mut fanout =
-            nodes.send_extension(all, &command, key_ttl, sent_at, move |node, vote| {
-                if let Some(lease) = lease.upgrade() {
-                    lease.handle_vote(node, vote, |hold, now| {
-                        hold.handle_extended(node, sent_at, ttl, vote, now);
-                    });
-                }
-            });
+        let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, move |node, vote| {
+            if let Some(lease) = lease.upgrade() {
+                lease.handle_vote(node, vote, |hold, now| {
+                    hold.handle_extended(node, sent_at, ttl, vote, now);
+                });
+            }
+        });
         let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
         let decided = fanout.wait_for_decision(limit, |_, _| {}).await;
         // Keep handling the outstanding replies in the background. Without automatic renewal, they
@@ -48,12 +45,6 @@ impl SharedLease {
             return Ok(());
         }
         Err(extend_error(nodes, claim, left, fanout.votes))
-    }
-
-    /// Returns the TTL with which our keys are running out: that of the lease, unless an extension has
-    /// `left` them more time.
-    pub(super) fn key_ttl(&self, left: Duration) -> Ttl {
-        self.ttl.max(Ttl::from_duration(left))
     }
 
     /// Downgrades a write lock to a read lock, without a gap. From now on, all commands of the

@@ -58,8 +58,7 @@ impl SharedLease {
             now,
         );
         let ended = self.ended_token(exit_code);
-        let key_ttl = self.key_ttl(now.until(deadline));
-        let (outcome, votes) = self.set_final_expiry(state, &ended, key_ttl, now).await;
+        let (outcome, votes) = self.set_final_expiry(state, &ended, now).await;
         match outcome {
             LeaveOutcome::Kept => Ok(()),
             LeaveOutcome::Elapsed => {
@@ -83,7 +82,6 @@ impl SharedLease {
         &self,
         mut state: LeaveState,
         ended: &Token,
-        key_ttl: Ttl,
         began: Moment,
     ) -> (LeaveOutcome, Vec<NodeVote>) {
         let nodes = &self.coordinator.nodes;
@@ -94,7 +92,7 @@ impl SharedLease {
             match state.next_step(now) {
                 LeaveStep::Send(targets, ttl) => {
                     let command = leave_to_expire(self.claim(), &self.token, ended, ttl);
-                    send_to_targets(nodes, targets, &command, key_ttl, &mut fanout, &mut state);
+                    send_to_targets(nodes, targets, &command, &mut fanout, &mut state, now);
                     if std::mem::take(&mut is_first_send) {
                         self.wake_next_waiter();
                     }
@@ -166,14 +164,17 @@ fn send_to_targets(
     nodes: &NodeGroup,
     targets: NodeSet,
     command: &Command<KeyReply>,
-    key_ttl: Ttl,
     fanout: &mut Fanout<Shared<PendingReply<KeyReply>>>,
     state: &mut LeaveState,
+    now: Moment,
 ) {
     for id in targets.iter() {
         let node = nodes.node(id);
-        fanout.votes[id.0] = match nodes.link_to_prolong(node, key_ttl) {
+        fanout.votes[id.0] = match node.open_link() {
             Ok(link) => {
+                if let Some(timeout) = state.stall_timeout(now) {
+                    link.mux.limit_stall_timeout(timeout);
+                }
                 // Complete the command even if the caller's future is dropped. Otherwise the lock
                 // would stay taken for its full TTL.
                 let reply = link.mux.send(command.clone()).shared();

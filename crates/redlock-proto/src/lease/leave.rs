@@ -13,6 +13,12 @@ use crate::{Decision, NodeSet, Quorum, Round, Vote};
 /// that still owes a reply.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The time to replace a connection and repeat the command, in node timeouts.
+const RECONNECT_NODE_TIMEOUTS: u32 = 3;
+/// The lowest stall timeout, in node timeouts. The client's other locks survive replies that are
+/// this slow, but only on their present connection.
+const STALL_NODE_TIMEOUTS_MIN: u32 = 6;
+
 /// The progress of one `leave`.
 #[derive(Clone, Debug)]
 pub struct LeaveState {
@@ -24,6 +30,7 @@ pub struct LeaveState {
     expiry: Moment,
     /// The last deadline of the lease.
     deadline: Moment,
+    node_timeout: Duration,
     give_up_at: Moment,
     send_at: Moment,
 }
@@ -66,6 +73,7 @@ impl LeaveState {
             missed: NodeSet::EMPTY,
             expiry,
             deadline,
+            node_timeout,
             // However little time is left, the nodes get a node timeout to reply.
             give_up_at: expiry.min(deadline).max(now + node_timeout),
             send_at: now,
@@ -99,6 +107,16 @@ impl LeaveState {
         // Rounded up to whole milliseconds.
         let ttl = now.until(self.expiry) + Duration::from_nanos(999_999);
         LeaveStep::Send(nodes, Ttl::from_duration(ttl))
+    }
+
+    /// Returns after how long a connection must be replaced if a command that is sent `now` gets no
+    /// reply; `None` if a new connection is not needed, or would come too late. A slow node cannot
+    /// be told from a dead connection, so the time is as long as the lease allows.
+    pub fn stall_timeout(&self, now: Moment) -> Option<Duration> {
+        let left = now.until(self.deadline);
+        let latest = left.saturating_sub(self.node_timeout * RECONNECT_NODE_TIMEOUTS);
+        let timeout = latest.max(self.node_timeout * STALL_NODE_TIMEOUTS_MIN);
+        (self.deadline < self.expiry && timeout < left).then_some(timeout)
     }
 
     fn outcome(&self, now: Moment) -> Option<LeaveOutcome> {

@@ -72,3 +72,19 @@ fn leave_reports_a_lost_lock_if_a_majority_denies_its_first_command() {
     state.handle_vote(NodeId(1), Vote::Denied);
     assert_eq!(state.next_step(at(1)), LeaveStep::Done(LeaveOutcome::Lost));
 }
+
+#[test]
+fn a_connection_is_replaced_as_late_as_possible_and_only_if_that_can_help() {
+    let millis = Duration::from_millis;
+    let now = Moment::default();
+    for (expiry, deadline, timeout) in [
+        (60_000, 3000, Some(2250)),
+        (60_000, 2000, Some(1500)),
+        (60_000, 1500, None),
+        (3000, 3000, None),
+    ] {
+        let [expiry, deadline] = [expiry, deadline].map(|time| now + millis(time));
+        let state = LeaveState::new(Quorum::majority(3), expiry, deadline, millis(250), now);
+        assert_eq!(state.stall_timeout(now), timeout.map(millis));
+    }
+}
