@@ -21,6 +21,10 @@ use crate::types::{Claim, Epoch, LockValue, Moment, NodeId, NotifyTarget};
 /// are free, they are found within a few round trips.
 const FOLLOWERS_PER_FREE_PERMIT: usize = 2;
 
+/// How many callers of a semaphore attempt at once before any has found a free permit. They pick
+/// their slots at random, so a larger burst collides, and its retries can overload a slow node.
+const FIRST_ATTEMPTS_MAX: usize = 8;
+
 /// The local FIFO queue of waiters for one lock. `W` is the handle that wakes a waiter, and `E` the
 /// error of an attempt.
 #[derive(Debug)]
@@ -281,7 +285,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
         let callers = self.waiters.len();
         let is_behind_attempting_head = callers == 2 && self.head_state.is_attempting();
         let mut from_newest = self.waiters.values_mut().rev();
-        if callers <= permits
+        if callers <= permits.min(FIRST_ATTEMPTS_MAX)
             && let Some(newest) = from_newest.next()
             && let Some(ahead) = from_newest.next()
             && (is_behind_attempting_head || ahead.follower_state != FollowerState::Waiting)
