@@ -209,7 +209,8 @@ async fn a_lasting_backlog_of_patient_calls_does_not_starve_short_calls() {
     let tries = service.offer(patient.with_max_wait(Duration::ZERO), 4.0, lasts);
     let waits = service.offer(patient.with_max_wait(SECOND / 2), 4.0, lasts);
     let (_, tries, waits) = join3(batch, tries, waits).await;
-    assert_eq!(count_failed(&waits), 0);
+    // The first calls meet a limit of one attempt, and thus few turns.
+    assert!(count_failed(&waits) <= 2, "{waits:?}");
     // A try has one node timeout for its permit and its round together.
     assert!(count_failed(&tries) * 2 < tries.len(), "{tries:?}");
 }
@@ -220,12 +221,12 @@ async fn a_lasting_flood_of_tries_does_not_starve_patient_calls() {
     start_limit(&service).await;
     let patient = Call::new(LockKind::Mutex);
     let flood = service.offer(patient.with_max_wait(Duration::ZERO), 1000.0, SECOND * 5);
-    let (tries, waits) = join(flood, service.offer(patient, 20.0, SECOND * 2)).await;
+    let (tries, waits) = join(flood, service.offer(patient, 150.0, SECOND * 3)).await;
     assert!(count_failed(&tries) * 2 > tries.len());
     assert_eq!(count_failed(&waits), 0);
     let waited = waits.iter().map(|call| call.returned - call.began);
     let longest = waited.max().unwrap();
-    assert!(longest < SECOND * 2, "{longest:?}");
+    assert!(longest < SECOND, "{longest:?}");
 }
 
 /// The client's last round was slow, so it expects that an attempt takes longer than this wait.

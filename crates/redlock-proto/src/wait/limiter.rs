@@ -19,6 +19,7 @@
 //! A caller may keep its future without polling it, so no caller depends on another: permits
 //! expire, and waking a caller reserves nothing for it.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -44,6 +45,10 @@ const FORGET_DIVISOR: u32 = 64;
 /// Otherwise calls would wait for seconds after a short pause of those nodes.
 const GROWTH_DIVISOR: u32 = 8;
 
+/// The turns that the oldest callers get after one was overtaken. A flood of short calls thus takes
+/// an eighth of the turns from them.
+const TURNS_OF_OLDEST: u32 = 7;
+
 /// The attempt limiter of one client. `W` is the handle that wakes a caller.
 #[derive(Debug)]
 pub(super) struct AttemptLimiter<W> {
@@ -58,10 +63,10 @@ pub(super) struct AttemptLimiter<W> {
     permits: BTreeSet<(Moment, u64)>,
     /// The callers that are held back, each with its deadline.
     held_back: BTreeMap<CallerKey, (W, Moment)>,
-    /// The same callers, by their deadline.
-    deadlines: BTreeSet<(Moment, CallerKey)>,
-    /// Whether the last caller that was woken has overtaken the oldest.
-    was_oldest_overtaken: bool,
+    /// The same callers, by the time that their call allows, and then the newest first.
+    by_patience: BTreeSet<(Duration, Reverse<CallerKey>)>,
+    /// The turns that are left before a caller may overtake the oldest again.
+    turns_of_oldest: u32,
     last_number: u64,
     /// The time of the latest input.
     now: Moment,
@@ -141,8 +146,8 @@ impl<W> AttemptLimiter<W> {
             limit: None,
             permits: BTreeSet::new(),
             held_back: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
-            was_oldest_overtaken: false,
+            by_patience: BTreeSet::new(),
+            turns_of_oldest: 0,
             last_number: 0,
             now: Moment::default(),
         }
@@ -177,7 +182,8 @@ impl<W> AttemptLimiter<W> {
         self.remove(caller);
         let key = (caller.began, self.number_of(caller));
         self.held_back.insert(key, (waker, deadline));
-        self.deadlines.insert((deadline, key));
+        self.by_patience
+            .insert((caller.began.until(deadline), Reverse(key)));
         caller.status = Status::HeldBack;
         let is_next = self.next_caller() == Some(key);
         let Some(limit) = &mut self.limit else {
@@ -277,19 +283,16 @@ impl<W> AttemptLimiter<W> {
     /// and otherwise the newest if it has time for a round like the last answered one. Under lasting
     /// overload the oldest caller is always about to time out, and would waste the permit.
     ///
-    /// Callers with an earlier deadline than the oldest cannot outwait a backlog, so the one with
-    /// the most time left overtakes it. They take turns with the oldest, or a flood of them would
-    /// starve it.
+    /// A caller with an earlier deadline than the oldest may not outwait the backlog, so the least
+    /// patient caller overtakes now and then.
     fn next_caller(&self) -> Option<CallerKey> {
         let round_ends = self.now + self.answered_round;
         let (oldest, (_, deadline)) = self.held_back.first_key_value()?;
         if self.now + self.node_timeout * ROUNDS_PER_ATTEMPT <= *deadline {
-            return match self.deadlines.range(..(*deadline, *oldest)).next_back() {
-                Some((earlier, caller)) if round_ends <= *earlier && !self.was_oldest_overtaken => {
-                    Some(*caller)
-                }
-                Some(_) | None => Some(*oldest),
-            };
+            let (patience, Reverse(hasty @ (began, _))) = self.by_patience.first()?;
+            let is_urgent = (round_ends..*deadline).contains(&(*began + *patience));
+            let overtakes = is_urgent && self.turns_of_oldest == 0;
+            return Some(if overtakes { *hasty } else { *oldest });
         }
         let (newest, (_, deadline)) = self.held_back.last_key_value()?;
         (round_ends <= *deadline).then_some(*newest)
@@ -302,13 +305,19 @@ impl<W> AttemptLimiter<W> {
             return None;
         }
         let next = self.next_caller()?;
-        self.was_oldest_overtaken = self.held_back.keys().next() != Some(&next);
+        self.turns_of_oldest = if self.held_back.keys().next() == Some(&next) {
+            self.turns_of_oldest.saturating_sub(1)
+        } else {
+            TURNS_OF_OLDEST
+        };
         self.take_held_back(next)
     }
 
     fn take_held_back(&mut self, caller: CallerKey) -> Option<W> {
         let (waker, deadline) = self.held_back.remove(&caller)?;
-        self.deadlines.remove(&(deadline, caller));
+        let (began, _) = caller;
+        self.by_patience
+            .remove(&(began.until(deadline), Reverse(caller)));
         Some(waker)
     }
 

@@ -149,5 +149,5 @@ fn a_woken_caller_that_leaves_wakes_the_next_and_no_entry_remains() {
     assert_eq!(limiter.leave(&mut first), Some('b'));
     assert_eq!(limiter.leave(&mut second), None);
     assert!(limiter.permits.is_empty() && limiter.held_back.is_empty());
-    assert!(limiter.deadlines.is_empty());
+    assert!(limiter.by_patience.is_empty());
 }
