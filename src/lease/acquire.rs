@@ -9,7 +9,7 @@ use tracing::{Instrument as _, warn};
 use super::attempt::{LockRequest, TokenLabel, attempt};
 use super::denials::{AttemptFailure, is_permanent, resource_to_wait_for, with_holder};
 use super::shared_lease::SharedLease;
-use super::{Coordinator, Cutoff, renewer};
+use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::protocol::{
     Attempt, RetryableFailure, RoundFailure, SleepWatch, Strategy, TryAttempt, WaitMode, WaitStep,
@@ -65,15 +65,7 @@ pub(crate) async fn try_once(
 ) -> Result<Arc<SharedLease>, AttemptFailure> {
     let (limit, slot) = match how {
         TryAttempt::BehindWaiters(limit) => {
-            match wait_and_acquire(coordinator, request, WaitMode::Once, limit).await {
-                // A drain has closed the queues, but may not have reached the request's cutoff.
-                Err(failure)
-                    if failure.error == LockError::ShutDown && request.outlasts_queues() =>
-                {
-                    (limit, None)
-                }
-                result => return result,
-            }
+            return wait_and_acquire(coordinator, request, WaitMode::Once, limit).await;
         }
         TryAttempt::Direct { limit, slot } => (limit, slot),
     };
@@ -114,6 +106,7 @@ async fn wait_and_acquire(
     let mut waiter = Waiter::new(&coordinator.queues, request.claim, terms);
     let mut was_held_back = false;
     loop {
+        drain.check(request.cutoff)?;
         match waiter.next_step(now) {
             WaitStep::Attempt(how) => match attempt(coordinator, request, how).await {
                 Ok(lease) => {
@@ -136,7 +129,10 @@ async fn wait_and_acquire(
                 }
             },
             WaitStep::Register(registration) => waiter.register(registration).await,
-            WaitStep::Sleep(until, watch) => waiter.sleep(until, watch).await,
+            WaitStep::Sleep(until, watch) => {
+                let sleeping = waiter.sleep(until, watch);
+                drain.interrupt(request.cutoff, sleeping).await?;
+            }
             WaitStep::Pause(pause) => drain.interrupt(request.cutoff, sleep(pause)).await?,
             WaitStep::HoldBack(until) => {
                 if !std::mem::replace(&mut was_held_back, true) {
@@ -159,11 +155,6 @@ async fn wait_and_acquire(
                     request.timeout_error(last)
                 };
                 return Err(error.into());
-            }
-            WaitStep::Closed if !is_once && request.outlasts_queues() => {
-                let mode = WaitMode::Backoff;
-                let terms = WaitTerms { mode, ..terms };
-                waiter = Waiter::new(&coordinator.queues, request.claim, terms);
             }
             WaitStep::Closed => return Err(LockError::ShutDown.into()),
         }
@@ -243,11 +234,6 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, wait_left: D
 }
 
 impl LockRequest<'_> {
-    /// Whether the request continues without a wait queue once a drain has closed the queues.
-    fn outlasts_queues(&self) -> bool {
-        self.cutoff == Cutoff::DrainEnds
-    }
-
     /// Wraps the error of the last attempt in a timeout, unless more time would not have helped.
     pub(crate) fn timeout_error(&self, last: LockError) -> LockError {
         if is_permanent(&last) {

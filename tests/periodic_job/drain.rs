@@ -54,7 +54,7 @@ async fn a_claim_whose_replies_are_late_is_retried_during_a_drain() {
     assert_eq!(results, (Ok(Ran(())), Drained::InTime));
 }
 
-/// The retry of a refused attempt would join a wait queue, but the drain has closed the queues.
+/// The retry of a refused attempt joins a wait queue, which must still be open.
 #[tokio::test(start_paused = true)]
 async fn a_claim_that_collides_with_a_failed_attempt_is_retried_during_a_drain() {
     let cluster = InProcessCluster::new();
@@ -88,6 +88,26 @@ async fn a_claimed_tick_waits_for_the_previous_run_until_the_drain_times_out() {
         );
         assert_eq!(results, (Ok(expected), Ok(Drained::InTime)));
     }
+}
+
+/// Without its place, the tick would poll in vain while the others hand the lock to each other.
+#[tokio::test(start_paused = true)]
+async fn a_claimed_tick_keeps_its_place_in_the_queue_during_a_drain() {
+    let cluster = InProcessCluster::new();
+    for _ in 0..2 {
+        let other = cluster.connect().await;
+        tokio::spawn(async move {
+            while let Ok(_guard) = other.lock(JOB).await {
+                sleep(SECOND * 2).await;
+            }
+        });
+    }
+    let redlock = cluster.connect().await;
+    let job = redlock.periodic_job(JOB).unwrap();
+    sleep(SECOND * 5).await;
+    let draining = after(SECOND / 2, redlock.drain(SECOND * 5));
+    let results = tokio::join!(run(&job, cluster.now()), draining);
+    assert_eq!(results, (Ok(Ran(())), Drained::InTime));
 }
 
 #[tokio::test(start_paused = true)]
