@@ -15,7 +15,7 @@ use super::guard::{Guard, LEAVE_DURATION_MAX};
 use super::options::{LockOptions, setters};
 use super::run::run_and_release;
 use crate::config::ensure_in_range;
-use crate::error::{LockError, RunError, SettingsError, TickError};
+use crate::error::{LockError, NodeFailure, NodeVote, RunError, SettingsError, TickError};
 use crate::lease::{Coordinator, Cutoff};
 use crate::protocol::{ScheduleState, ScheduleStep, SkippedTicks, TickTerms};
 
@@ -175,7 +175,8 @@ impl PeriodicJob {
     /// # Cancel safety
     ///
     /// The same as for [`run_once`](Self::run_once). To let a run finish, drain the client instead
-    /// of dropping the future.
+    /// of dropping the future, and keep polling the future. A tick that is not polled delays the
+    /// drain until its timeout.
     pub fn run_every<E, F>(
         self,
         interval: Duration,
@@ -340,7 +341,7 @@ impl PeriodicJob {
     /// Acquires the lock that is named after `tick`. Returns `None` only if the nodes have confirmed
     /// that it has a holder.
     async fn acquire_claim(&self, tick: Duration) -> Result<Option<Guard>, LockError> {
-        let Coordinator { nodes, drain, .. } = &*self.locking.coordinator;
+        let drain = &self.locking.coordinator.drain;
         drain.check(Cutoff::DrainBegins)?;
         let options = self.claim_options(tick)?;
         let mut pause = Duration::ZERO;
@@ -350,14 +351,8 @@ impl PeriodicJob {
                 result => return result,
             };
             let next = self.terms.retry_pause(tick, pause, self.now());
+            let cutoff = self.retry_cutoff(&error);
             pause = next.ok_or(error)?;
-            // Slow nodes may have shown our keys to the other replicas, so retry even in a drain.
-            // But do not keep the drain waiting for the end of an outage.
-            let cutoff = if nodes.settings.quorum.is_met_by(nodes.eligible_nodes()) {
-                Cutoff::DrainEnds
-            } else {
-                Cutoff::DrainBegins
-            };
             drain.interrupt(cutoff, sleep(pause)).await?;
         }
     }
@@ -397,6 +392,27 @@ impl PeriodicJob {
             });
         }
         Ok(())
+    }
+
+    /// Returns how far into a drain a failed claim is retried. Slow nodes may have shown our keys to
+    /// the other replicas, which have then skipped the tick. Nodes that are down, or that refuse
+    /// writes, have not, so the drain need not wait for them.
+    fn retry_cutoff(&self, error: &LockError) -> Cutoff {
+        let nodes = &self.locking.coordinator.nodes;
+        let mut usable = nodes.eligible_nodes();
+        let votes = error.votes().into_iter().flat_map(|votes| votes.iter());
+        for (node, (_, vote)) in nodes.node_ids().zip(votes) {
+            if let NodeVote::Unknown(failure) = vote
+                && !matches!(failure, NodeFailure::NoAnswer { .. } | NodeFailure::NotSent)
+            {
+                usable.remove(node);
+            }
+        }
+        if nodes.settings.quorum.is_met_by(usable) {
+            Cutoff::DrainEnds
+        } else {
+            Cutoff::DrainBegins
+        }
     }
 
     fn warn_of_clock_reading(&self, tick: SystemTime) {

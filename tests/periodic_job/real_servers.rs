@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use redlock_quorum::testing::support::eventually;
 use redlock_quorum::testing::{Clients, Data, Durability, Link, Linked, LocalCluster};
-use redlock_quorum::{NodeOptions, Redlock};
+use redlock_quorum::{LockError, NodeOptions, Redlock, TickError};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::sleep;
 
@@ -107,4 +107,19 @@ async fn each_of_200_ticks_runs_once_while_nodes_restart() {
     for pair in ticks().windows(2) {
         assert_eq!(pair[1] - pair[0], INTERVAL, "{pair:?}");
     }
+}
+
+/// The other replicas are still retrying, and have more time for the run.
+#[tokio::test]
+async fn a_drain_does_not_wait_for_a_claim_that_full_nodes_refuse() {
+    let cluster = LocalCluster::start(1).unwrap();
+    let redlock = connect(cluster.urls()).await;
+    cluster
+        .command(0, &["CONFIG", "SET", "maxmemory", "1"])
+        .unwrap();
+    let job = redlock.periodic_job(JOB).unwrap();
+    let claiming = crate::run_once::run(&job, UNIX_EPOCH + now());
+    let (result, _) = tokio::join!(biased; claiming, redlock.drain(PATIENCE));
+    // Retries until the tick is too late would end with the node's error.
+    assert_eq!(result, Err(TickError::NotClaimed(LockError::ShutDown)));
 }
