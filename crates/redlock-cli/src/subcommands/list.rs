@@ -50,7 +50,7 @@ List the locks and semaphore slots that are currently held
 Scans all keys of the nodes in batches of 1,000, so the Redis user needs the `+scan` permission. \
 Any string key that has an expiry and is on a quorum of the nodes is listed as a lock. If the \
 nodes also store application data, pass a PREFIX that only locks have. The key_prefix setting is \
-prepended to PREFIX. At most 1,000 names are inspected, and the claims of periodic jobs last.
+prepended to PREFIX. At most 1,000 names are inspected; the claims of periodic jobs come last.
 
 A job that has finished but still keeps its lock (`redlock run --hold-at-least`) has a sixth \
 column, ENDED. It shows when the job finished, and the exit code if the job failed.

@@ -42,7 +42,7 @@ Examples:
   redlock chaos --nodes docker --image valkey/valkey:9 --seeds 5
   redlock chaos --scenario clocks-in-turn --seed 7 --without clock-step
   redlock chaos --scenario paused-writer --against-plain
-  redlock chaos --scenario minority-down --min-availability 90
+  redlock chaos --scenario minority-down --min-availability 80
 
 Test your own service, as three processes or as the containers of a Compose project:
   redlock chaos --scenario service --instances 3 \\
