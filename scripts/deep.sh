@@ -38,7 +38,7 @@ image        6  pages sh scripts/image.sh redlock:local && sh scripts/image-test
 docker       8  pages make docker-test
 maintenance  10 pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 histories    10 pages make histories
-tests        10 pages make test SEARCHES=full
+tests        10 all   make test SEARCHES=full
 newest       10 today sh scripts/newest.sh --test contract --test tool
 sim-bugs     10 code  make sim-bugs
 released     14 code  make released
@@ -46,12 +46,16 @@ model        45 proto make model
 END
 }
 
+# Variables that would narrow a part, whose verdict would then be kept.
+unset ARGS BUG FAULTS FROM FUZZ_SECONDS LIMIT MAKEFLAGS RELEASED SCHEDULES SEED SEEDS SIM_RECORD SIM_SEED SIM_SEEDS
+
 cd "$(dirname -- "$0")/.."
+# Git lists the inputs.
+git rev-parse --git-dir >/dev/null
 logs=${CARGO_TARGET_DIR:-target}/deep
 mkdir -p "$logs"
-table=$logs/table
+table=
 start=$(date +%s)
-: >"$table"
 
 main() {
     case ${1:-} in
@@ -93,16 +97,17 @@ inputs() {
         pages) files . ':!ARCHITECTURE.md' ':!CHANGELOG.md' ':!CONTRIBUTING.md' ;;
         # For a part that also depends on what others publish.
         today) inputs pages && date +%F ;;
-        *) files . ;;
+        all | *) files . ;;
     esac
 }
 
 # Prints the names and hashes of files as they are, committed or not.
 files() {
-    git ls-files --cached --others --exclude-standard -- "$@" | sort -u | while read -r file; do
+    names=$(git ls-files --cached --others --exclude-standard -- "$@" | sort -u | while read -r file; do
         [ ! -f "$file" ] || echo "$file"
-    done >"$logs/files"
-    git hash-object --stdin-paths <"$logs/files" | paste - "$logs/files"
+    done)
+    echo "$names"
+    echo "$names" | git hash-object --stdin-paths
 }
 
 fingerprint() {
@@ -145,14 +150,16 @@ run_part() {
 }
 
 row() {
-    printf '%-13s %5s  %s\n' "$1" "$(printf '%d:%02d' $(($3 / 60)) $(($3 % 60)))" "$2" | tee -a "$table"
+    line=$(printf '%-13s %5s  %s\n' "$1" "$(printf '%d:%02d' $(($3 / 60)) $(($3 % 60)))" "$2")
+    echo "$line"
+    table="$table
+$line"
 }
 
 end() {
-    printf '\npart           time  verdict\n'
-    cat "$table"
+    printf '\npart           time  verdict%s\n' "$table"
     row total "" $(($(date +%s) - start))
-    ! grep -q -e FAILED -e 'NOT RUN' "$table"
+    ! echo "$table" | grep -q -e FAILED -e 'NOT RUN'
 }
 
 main "$@"
