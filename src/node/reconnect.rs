@@ -31,8 +31,9 @@ pub(super) const WHOLE_HANDSHAKE_FACTOR: u32 = 30;
 /// doubles after a timeout: the server may only be overloaded, and each new attempt adds to its
 /// load.
 ///
-/// With TLS, the limit can reach that of the whole handshake. A server computes a signature even
-/// for an abandoned connection, so it never catches up with clients that leave before their turn.
+/// After a restart, a TLS server gets the limit of the whole handshake. All its clients connect at
+/// once, and it computes a signature even for an abandoned connection, so it never catches up with
+/// clients that leave before their turn. A server that has only gone silent does not get that limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HandshakeTimeout {
     factor: u32,
@@ -57,15 +58,9 @@ impl HandshakeTimeout {
         connect_timeout.saturating_mul(self.factor.max(self.tls_factor))
     }
 
-    /// Records that an attempt has reached no server. When the server returns, all its clients
-    /// connect at once, so it is much more likely to be slow than hung.
-    pub(super) fn handle_unreachable(&mut self) {
+    /// Records that the server has closed the connection, or was unreachable.
+    pub(super) fn handle_possible_restart(&mut self) {
         self.tls_factor = WHOLE_HANDSHAKE_FACTOR;
-    }
-
-    /// Records that a TLS handshake has outlasted the connect timeout.
-    pub(super) fn handle_slow_tls(&mut self) {
-        self.tls_factor = (self.tls_factor * 2).min(WHOLE_HANDSHAKE_FACTOR);
     }
 
     pub(super) fn double(&mut self) {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use futures::future::{BoxFuture, FutureExt as _, join_all};
+use futures::future::{BoxFuture, FutureExt as _};
 use redlock_sim::Data;
 use tokio::time::sleep;
 
@@ -301,7 +301,7 @@ async fn a_step_that_always_takes_five_seconds_succeeds_or_names_the_setting_tha
                 );
                 sleep(SECOND / 2).await;
             }
-            if step == Step::Tls || timeout > slow.delay {
+            if timeout > slow.delay {
                 assert!(redlock.nodes()[0].is_connected(), "{step:?}: {redlock:?}");
             }
         }
@@ -314,34 +314,40 @@ async fn a_step_that_always_takes_five_seconds_succeeds_or_names_the_setting_tha
 async fn a_fleet_returns_to_a_restarted_tls_node_without_repeating_its_handshakes() {
     const CLIENTS: usize = 40;
     const ALL_HANDSHAKES: Duration = Duration::from_secs(12);
-    let fleet = Fleet::new();
-    let server = &fleet.network.servers()[0];
-    server.crash();
-    let clients = join_all((0..CLIENTS).map(async |client| {
-        let slow = SlowConnector::new(&fleet, client, Step::Tls, ALL_HANDSHAKES / CLIENTS as u32);
-        (slow.start_client(&fleet, client, SECOND).await, slow)
-    }));
-    let clients = clients.await;
-    sleep(SECOND * 3).await;
-    server.restart(Data::Kept);
-    sleep(ALL_HANDSHAKES + SECOND * 2).await;
-    for (redlock, slow) in clients {
-        assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
-        assert_eq!(slow.accepted.load(Ordering::Relaxed), 1);
+    // Behind a proxy, or after a quick restart, no client finds the node unreachable.
+    for down_for in [Duration::ZERO, SECOND * 3] {
+        let fleet = Fleet::new();
+        let mut clients = Vec::new();
+        for client in 0..CLIENTS {
+            let slow =
+                SlowConnector::new(&fleet, client, Step::Tls, ALL_HANDSHAKES / CLIENTS as u32);
+            clients.push((slow.start_client(&fleet, client, SECOND).await, slow));
+        }
+        let server = &fleet.network.servers()[0];
+        server.crash();
+        sleep(down_for).await;
+        server.restart(Data::Kept);
+        sleep(ALL_HANDSHAKES + SECOND * 2).await;
+        for (redlock, slow) in clients {
+            assert!(redlock.nodes()[0].is_connected(), "{redlock:?}");
+            assert_eq!(slow.accepted.load(Ordering::Relaxed), 2);
+        }
     }
 }
 
-/// Without discovery, a hung server looks like a slow one, so the wait grows with the hang.
+/// Without discovery, as behind a virtual IP address, the limit is that of a server without TLS.
 #[tokio::test(start_paused = true)]
 async fn a_hung_tls_server_is_abandoned_for_its_successor() {
-    for (has_discovery, hangs_for, within) in [(true, 40, 2), (false, 0, 2), (false, 40, 32)] {
+    for (has_discovery, hangs_for, within) in [(true, 40, 2), (false, 10, 6), (false, 40, 6)] {
         let fleet = Fleet::new();
         let hung = SlowConnector {
             has_discovery,
-            ..SlowConnector::new(&fleet, 0, Step::Tls, SECOND * 3600)
+            ..SlowConnector::new(&fleet, 0, Step::Tls, Duration::ZERO)
         };
         let redlock = hung.start_client(&fleet, 0, SECOND).await;
+        fleet.network.servers()[0].set_paused(true);
         sleep(SECOND * hangs_for).await;
+        assert!(!redlock.nodes()[0].is_connected());
         fleet.network.redirect(0, NODES - 1);
         sleep(SECOND * within).await;
         assert!(redlock.nodes()[0].is_connected(), "not within {within} s");
