@@ -36,6 +36,11 @@ const LAPSE: Duration = POLL_INTERVAL.saturating_mul(2);
 /// longest that they delay locking after the nodes have recovered.
 const LIMIT_MIN: f64 = 0.2;
 
+/// The age of a limit from which a timeout begins the pauses. A node that has stopped has no attempt
+/// left to time out by then: its silence is noticed up to one timeout late, and its last attempt
+/// takes another. So a later timeout shows that the nodes reply, but too slowly.
+const PAUSES_AFTER_NODE_TIMEOUTS: u32 = SILENT_AFTER_NODE_TIMEOUTS + 2;
+
 /// The shortest round is forgotten at this fraction of the time that passes. Otherwise no round
 /// would be fast again after the distance to the nodes has grown.
 const FORGET_DIVISOR: u32 = 64;
@@ -82,8 +87,7 @@ struct Limit {
     /// When `attempts` was last lowered. The timeouts of earlier rounds have the same cause, and do
     /// not lower it again.
     lowered_at: Moment,
-    /// Pauses begin with the first timeout from this time on. A node that has stopped is silent by
-    /// then, and has no attempt left to time out. So that timeout shows that nodes reply too late.
+    /// Pauses begin with the first timeout from this time on.
     pauses_from: Moment,
     paused_until: Moment,
     /// The shortest recent round, and when the last round ended.
@@ -266,7 +270,7 @@ impl<W> AttemptLimiter<W> {
                 attempts: 1.0,
                 lapses_at: now + LAPSE,
                 lowered_at: now,
-                pauses_from: now + self.node_timeout * (SILENT_AFTER_NODE_TIMEOUTS + 1),
+                pauses_from: now + self.node_timeout * PAUSES_AFTER_NODE_TIMEOUTS,
                 paused_until: now,
                 shortest_round: self.node_timeout,
                 measured_at: now,

@@ -103,17 +103,17 @@ fn a_limit_below_one_pauses_between_attempts_if_a_caller_waits_and_the_timeouts_
     let _permits = limiter.take_permits(250);
     let mut waiting = Admission::new(at(250));
     assert_eq!(limiter.hold_back(&mut waiting, 'a', Moment::NEVER), at(500));
-    for began in [250, 500, 750, 1000] {
+    for began in [250, 500, 750, 1000, 1250] {
         limiter.fail_round(began, 250, began + 250);
         assert!(limiter.has_capacity(at(began + 250)));
     }
-    limiter.fail_round(1250, 250, 1500);
+    limiter.fail_round(1500, 250, 1750);
     assert_eq!(limiter.attempts(), Some(LIMIT_MIN));
-    assert!(!limiter.has_capacity(at(2499)) && limiter.has_capacity(at(2500)));
+    assert!(!limiter.has_capacity(at(2749)) && limiter.has_capacity(at(2750)));
 
     limiter.leave(&mut waiting);
-    limiter.fail_round(2500, 250, 2750);
-    assert!(limiter.has_capacity(at(2750)));
+    limiter.fail_round(2750, 250, 3000);
+    assert!(limiter.has_capacity(at(3000)));
 }
 
 #[test]
