@@ -55,18 +55,22 @@ static DEFAULT_SIGNALS: LazyLock<Option<&str>> = LazyLock::new(|| {
     probe.status.success().then_some(option)
 });
 
-/// A program that finds the tool as `redlock`, and ignores no signal.
+/// A program that finds the tool as `redlock`, inherits none of its variables, and ignores no signal.
 pub(crate) fn program(name: &str) -> Command {
     LazyLock::force(&REAPER);
     let tool = Path::new(env!("CARGO_BIN_EXE_redlock")).parent().unwrap();
     let others = std::env::var("PATH").unwrap();
     let mut program = Command::new("env");
+    for (variable, _) in std::env::vars_os() {
+        if variable.to_string_lossy().starts_with("REDLOCK_") {
+            program.env_remove(variable);
+        }
+    }
     program
         .args(*DEFAULT_SIGNALS)
         .arg(name)
         .env("PATH", format!("{}:{others}", tool.display()))
         .env(MARK, std::process::id().to_string())
-        .env_remove("REDLOCK_NODES")
         .stdin(Stdio::null());
     program
 }
