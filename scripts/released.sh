@@ -87,6 +87,7 @@ rustix = { version = "1.1", features = ["process", "time"] }
 tempfile = "3"
 thiserror = "2"
 tokio = { version = "1", features = ["full"] }
+tracing-subscriber = "0.3"
 
 [lints.rust]
 warnings = "deny"
