@@ -6,6 +6,7 @@
 use std::thread;
 use std::time::Duration;
 
+use redlock_quorum::monitoring::KeyContent;
 use redlock_quorum::{Guard, Redlock, RedlockBuilder, blocking};
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
@@ -74,6 +75,7 @@ async fn hand_over(guard: Guard) -> Result<Guard> {
 }
 
 async fn survive_one_fault_and_lose_at_the_second(rival: &Redlock, guard: Guard) -> Result {
+    timeout(WAIT_LIMIT, wait_until_on_all_nodes(rival, "job")).await??;
     println!("FAULT kill 0");
     wait_until(|| !rival.nodes()[0].is_connected()).await?;
     sleep(2 * TTL).await;
@@ -95,6 +97,19 @@ async fn recover(redlock: &Redlock) -> Result {
     redlock.lock("job").await?.finish().await?;
     println!("ok: the client reconnects to both nodes, and locks again");
     Ok(())
+}
+
+/// A waiter can win a quorum while one node still has the previous holder's key. That node gets the
+/// new key only after a renewal.
+async fn wait_until_on_all_nodes(redlock: &Redlock, name: &str) -> Result {
+    loop {
+        let seen = redlock.inspect(name).await?;
+        let mut nodes = seen.nodes();
+        if nodes.all(|node| matches!(node.content(), Some(KeyContent::Lock(_)))) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn wait_until(condition: impl Fn() -> bool) -> Result {
