@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::Duration;
 
-use redlock_quorum::monitoring::KeyContent;
+use redlock_quorum::monitoring::{KeyContent, LockState};
 use redlock_quorum::{Guard, Redlock, RedlockBuilder, blocking};
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
@@ -104,9 +104,11 @@ async fn recover(redlock: &Redlock) -> Result {
 async fn wait_until_on_all_nodes(redlock: &Redlock, name: &str) -> Result {
     loop {
         let seen = redlock.inspect(name).await?;
-        let mut nodes = seen.nodes();
-        if nodes.all(|node| matches!(node.content(), Some(KeyContent::Lock(_)))) {
-            return Ok(());
+        if let LockState::Held(holder) = seen.state() {
+            let mut keys = seen.nodes().map(|node| node.content());
+            if keys.all(|key| matches!(key, Some(KeyContent::Lock(it)) if it.is_still(&holder))) {
+                return Ok(());
+            }
         }
         sleep(POLL_INTERVAL).await;
     }
