@@ -2,7 +2,7 @@
 //!
 //! `cargo run -p redlock-examples --example cron_job`
 //!
-//! docs/guide.md, "Periodic jobs" explains what happens in each kind of failure.
+//! docs/periodic-jobs.md explains what happens in each kind of failure.
 //!
 //! Without `REDLOCK_NODES`, the example starts three local nodes, and simulates four hosts with
 //! different clocks for two nights, with a node down in the second night. The exit code is 0 only

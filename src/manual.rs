@@ -15,6 +15,7 @@ macro_rules! pages {
 pages! {
     guide: "guide.md", "How to embed the library in a service.";
     lock_types: "lock-types.md", "Each lock type, with an example.";
+    periodic_jobs: "periodic-jobs.md", "How to run a scheduled job on one of several replicas.";
     fencing: "fencing.md", "How to protect data in SQL databases, Redis and object stores.";
     configuration: "configuration.md", "How to choose and change quorum, drift, TTL and timeouts.";
     how_it_works: "how-it-works.md", "The algorithm, the quarantine, and a glossary.";

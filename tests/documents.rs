@@ -93,9 +93,12 @@ fn leads_somewhere(target: &str) -> bool {
     headings.any(|line| anchor_of(line) == heading)
 }
 
-/// The pages to which the tools and settings files of released versions refer.
-const NAMED_BY_RELEASED_TOOLS: [&str; 9] = [
+/// The pages to which the tools, settings files and texts of released versions refer.
+const NAMED_BY_RELEASED_TOOLS: [&str; 12] = [
     "docs/chaos.md",
+    "docs/guide.md#periodic-jobs",
+    "docs/guide.md#write-the-job",
+    "docs/guide.md#your-own-scheduler",
     "docs/messages.md",
     "docs/nodes.md, \"Changing the nodes\"",
     "docs/nodes.md#permissions",

@@ -38,8 +38,8 @@ const TICK_RESOLUTION: Duration = Duration::from_millis(1);
 /// under the lock `NAME`, so that the runs of different ticks do not overlap.
 ///
 /// No replica repeats a run that has failed or was interrupted, so let each run process everything
-/// that is still due. [The guide](crate::manual::guide#periodic-jobs) lists what happens in each
-/// kind of failure.
+/// that is still due. [The manual](crate::manual::periodic_jobs) lists what happens in each kind of
+/// failure.
 ///
 /// # Defaults
 ///
@@ -162,7 +162,7 @@ impl PeriodicJob {
     ///
     /// Write the job as `async |tick, guard| { … }` or `async move |tick, guard| { … }`, or pass an
     /// `async fn`. A plain closure must name the type `&Guard`. If the compiler says that "`Send` is
-    /// not general enough", see [the forms that compile](crate::manual::guide#write-the-job).
+    /// not general enough", see [the forms that compile](crate::manual::periodic_jobs#write-the-job).
     ///
     /// # Errors
     ///
@@ -202,8 +202,8 @@ impl PeriodicJob {
     /// call does not wait for that time.
     ///
     /// **With the current time as the tick, every replica runs the job.** Many schedulers provide
-    /// only that time, so [round it down](crate::manual::guide#your-own-scheduler). A job and its
-    /// clones log one warning if a tick has a fraction of a millisecond.
+    /// only that time, so [round it down](crate::manual::periodic_jobs#your-own-scheduler). A job
+    /// and its clones log one warning if a tick has a fraction of a millisecond.
     ///
     /// The job gets the tick, and the guard of the lock with the job's name, which has the fencing
     /// token. If that lock is lost, the job is dropped at its current await point, as in

@@ -336,7 +336,7 @@ async fn each_form_of_a_job_can_be_spawned() {
     }
 }
 
-/// The forms of docs/guide.md, "Write the job".
+/// The forms of docs/periodic-jobs.md, "Write the job".
 #[tokio::test(start_paused = true)]
 async fn a_spawned_method_can_schedule_a_job() {
     struct Sweeper {

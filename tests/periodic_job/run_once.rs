@@ -101,7 +101,7 @@ async fn raising_the_lateness_repeats_no_tick_in_two_deploys_but_does_in_one() {
 /// tick from before the first, whose claim had expired.
 #[tokio::test(start_paused = true)]
 async fn the_wait_in_the_guide_is_just_long_enough_for_raising_the_lateness() {
-    let guide = include_str!("../../docs/guide.md");
+    let guide = include_str!("../../docs/periodic-jobs.md");
     let (_, procedure) = guide.split_once("`max_lateness` in two deploys").unwrap();
     let mut times = procedure.split(' ').filter_map(|word| word.parse().ok());
     let [old, new, raised_skew, wait, skew] =

@@ -34,6 +34,7 @@ fn each_recipe_is_a_code_block_of_the_manual() {
     let pages = concat!(
         include_str!("../../../docs/guide.md"),
         include_str!("../../../docs/lock-types.md"),
+        include_str!("../../../docs/periodic-jobs.md"),
     );
     let blocks = pages.split("```").filter_map(|it| it.split_once('\n'));
     let blocks: Vec<&str> = blocks.map(|(_language, code)| code).collect();
