@@ -29,7 +29,7 @@ async fn a_burst_of_held_locks_does_not_block_the_connection() {
 }
 
 /// Redis stores a small sorted set as a flat list, in which each fencing token costs the server
-/// more than in a skip list.
+/// more than in a skip list. Valkey 9.2 has a B+ tree in place of the skip list.
 #[tokio::test]
 async fn the_fencing_tokens_of_a_busy_client_are_in_a_skip_list() {
     const FENCES: &str = "redlock-quorum:fences";
@@ -39,7 +39,10 @@ async fn the_fencing_tokens_of_a_busy_client_are_in_a_skip_list() {
         give_back(try_lock(&redlock, "job").await.unwrap()).await;
     }
     let encoding = cluster.command(0, &["OBJECT", "ENCODING", FENCES]).unwrap();
-    assert_eq!(encoding.text(), Some("skiplist"));
+    assert!(
+        matches!(encoding.text(), Some("skiplist" | "btree")),
+        "{encoding:?}"
+    );
     assert_eq!(
         cluster.command(0, &["ZCARD", FENCES]).unwrap().int(),
         Some(1)
