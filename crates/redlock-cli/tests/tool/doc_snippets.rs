@@ -58,14 +58,21 @@ fn documented_systemd_units_are_valid_and_disable_the_start_limit() {
     for unit in examples("ini") {
         assert_like(&unit, "[Unit]\n…\nStartLimitIntervalSec=0\n…\n[Service]\n…");
         let unit = unit.replace("/usr/local/bin/redlock", env!("CARGO_BIN_EXE_redlock"));
-        scene.write("example.service", &unit);
         if scene.shell("command -v systemd-analyze").finish().code != 0 {
             report_skipped("systemd-analyze is not installed, so a unit was not verified");
             continue;
         }
-        let verify = "systemd-analyze verify ./example.service";
-        assert_eq!(scene.shell(verify).finish().stderr, "", "{unit}");
+        assert_eq!(systemd_findings(&scene, &unit), "", "{unit}");
+        let misspelled = unit.replace("Restart=", "Restrat=");
+        assert_like(&systemd_findings(&scene, &misspelled), "…Restrat…");
     }
+}
+
+/// What systemd reports about a unit, without what it reports about the host's other units.
+fn systemd_findings(scene: &Scene, unit: &str) -> String {
+    scene.write("example.service", unit);
+    let verify = "systemd-analyze verify ./example.service 2>&1 | grep -F example.service";
+    scene.shell(verify).finish().stdout
 }
 
 /// Runs the line of a crontab as cron does: in a shell without the variables and the `PATH` of its user. The
