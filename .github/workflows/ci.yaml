@@ -17,4 +17,6 @@ jobs:
       - run: rustup toolchain install 1.95.0 --component clippy,rustfmt && rustup default 1.95.0
       # `make current-server` installs its Redis with micromamba.
       - uses: mamba-org/setup-micromamba@v2
+      # The tests of sandboxes and host names need user namespaces, which Ubuntu 24.04 restricts.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: bash .ci/run
