@@ -199,7 +199,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let listener = TcpListener::bind("127.0.0.1:8080").await?;
             println!("http://{}", listener.local_addr()?);
             let app = routes(Service::new(redlock.clone(), metrics)?);
-            Ok(server_shutdown::serve(redlock, listener, app).await?)
+            let no_jobs = async { Ok(()) };
+            Ok(server_shutdown::serve(redlock, listener, app, no_jobs).await?)
         }
         Err(_) => run_demo(metrics).await,
     }

@@ -20,7 +20,11 @@ use tokio::task::JoinSet;
 const JOB: &str = "lock:report";
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The limit of a run. Without it, a run that hangs would stop the job on all replicas.
-const MAX_HOLD: Duration = Duration::from_secs(20);
+const MAX_HOLD: Duration = Duration::from_secs(15);
+/// How long a run waits for the previous one.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Covers the wait and the run, with a margin for slow nodes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -36,12 +40,13 @@ async fn run_replica(nodes: &str) -> Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let redlock = Redlock::connect(nodes.split(',')).await?;
-    let job = redlock.periodic_job(JOB)?.max_hold(MAX_HOLD);
+    let job = redlock.periodic_job(JOB)?;
+    let job = job.max_wait(MAX_WAIT).max_hold(MAX_HOLD);
     // Install the handler first. The first run can begin at once, and SIGTERM would kill it.
     let mut sigterm = signal(SignalKind::terminate())?;
     let schedule = tokio::spawn(job.run_every(INTERVAL, make_report)?);
     sigterm.recv().await;
-    let drained = redlock.drain(Duration::from_secs(25)).await;
+    let drained = redlock.drain(DRAIN_TIMEOUT).await;
     schedule.await?;
     ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
     Ok(())

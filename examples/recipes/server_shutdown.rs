@@ -6,7 +6,12 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
-pub async fn serve(redlock: Redlock, socket: TcpListener, app: axum::Router) -> anyhow::Result<()> {
+pub async fn serve(
+    redlock: Redlock,
+    socket: TcpListener,
+    app: axum::Router,
+    stop_jobs: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     let mut sigterm = signal(SignalKind::terminate())?;
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let server = axum::serve(socket, app).with_graceful_shutdown(async {
@@ -20,9 +25,9 @@ pub async fn serve(redlock: Redlock, socket: TcpListener, app: axum::Router) -> 
 
     drop(stop); // closes the listener
     let deadline = Instant::now() + Duration::from_secs(25);
-    let requests = timeout_at(deadline, server).await;
+    let (requests, jobs) = tokio::join!(timeout_at(deadline, server), stop_jobs);
     let drained = redlock.drain(deadline - Instant::now()).await;
     requests.context("requests were still running")???;
     ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
-    Ok(())
+    jobs
 }

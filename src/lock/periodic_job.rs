@@ -41,6 +41,11 @@ const TICK_RESOLUTION: Duration = Duration::from_millis(1);
 /// that is still due. [The manual](crate::manual::periodic_jobs) lists what happens in each kind of
 /// failure.
 ///
+/// **Give the schedules a client of their own**, and [drain](crate::Redlock::drain) it first,
+/// because a draining client grants a run no other lock. The drain's timeout must cover
+/// [`max_wait`](Self::max_wait) plus one run, and slow nodes can use it up. See
+/// [the recipe](crate::manual::periodic_jobs#shut-down).
+///
 /// # Defaults
 ///
 /// - [`offset`](Self::offset): zero

@@ -11,6 +11,7 @@ mod shutdown;
 #[allow(unreachable_pub, reason = "the recipes are the text of the manual")]
 #[path = "../../recipes"]
 mod recipes {
+    pub mod billing_job;
     pub mod blocking_work;
     pub mod cancel_on_loss;
     pub mod detached_work;

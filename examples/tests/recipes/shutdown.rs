@@ -1,19 +1,23 @@
 //! Servers and workers that get SIGTERM.
 
+use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Path;
 use axum::routing::get;
+use redlock_quorum::Redlock;
 use redlock_quorum::testing::{InProcessCluster, LocalCluster};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::recipes::billing_job::{schedule_billing, stop_jobs};
 use crate::recipes::detached_work::update_order;
 use crate::recipes::leader_loop::relay_outbox;
 use crate::recipes::server_shutdown::serve;
@@ -22,6 +26,7 @@ use crate::{PATIENCE, connect};
 
 /// A signal reaches all tests of this process, so these tests take turns.
 static SIGNALS: Mutex<()> = Mutex::const_new(());
+const SECOND: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 async fn request(server: SocketAddr, order: u32) -> String {
@@ -69,7 +74,7 @@ async fn no_accepted_request_fails_during_a_shutdown() {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     let app = Router::new().route("/{order}", get(handler));
-    let server = tokio::spawn(serve(redlock.clone(), socket, app));
+    let server = tokio::spawn(serve(redlock.clone(), socket, app, async { Ok(()) }));
     let mut requests = JoinSet::new();
     for order in 0..50 {
         requests.spawn(request(address, order));
@@ -100,7 +105,7 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     let app = Router::new().route("/7", get(handler));
-    let server = tokio::spawn(serve(redlock, socket, app));
+    let server = tokio::spawn(serve(redlock, socket, app, async { Ok(()) }));
     tokio::spawn(request(address, 7));
     locks.recv().await.unwrap();
 
@@ -114,31 +119,32 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
 }
 
 /// Sends SIGTERM to a server whose periodic job, and the task of a caller that has hung up, need
-/// `work` to finish. Returns the server's result, and how many of the two have finished.
-async fn shut_down_during(work: Duration) -> (anyhow::Result<()>, usize) {
+/// these times to finish. Returns the server's result, and how many of the two have finished.
+async fn shut_down_during(job_time: Duration, task_time: Duration) -> (anyhow::Result<()>, usize) {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     let (report, mut events) = mpsc::unbounded_channel();
     let (proceed, may_proceed) = watch::channel(false);
-    let work = async move || {
+    let work = async move |time| {
         report.send("begin")?;
         may_proceed.clone().wait_for(|may| *may).await?;
-        sleep(work).await;
+        sleep(time).await;
         Ok(report.send("end")?)
     };
     let order = work.clone();
-    let order = update_order(&redlock, async move { order().await });
+    let order = update_order(&redlock, async move { order(task_time).await });
     tokio::select! {
         result = order => panic!("{result:?}"),
         _ = events.recv() => {}
     }
-    let job = redlock.periodic_job("lock:report").unwrap();
-    let schedule = job.run_every(Duration::from_secs(1), async move |_, _| work().await);
-    tokio::spawn(schedule.unwrap());
+    let jobs = cluster.connect().await;
+    let job = jobs.periodic_job("lock:report").unwrap();
+    let schedule = job.run_every(SECOND, async move |_, _| work(job_time).await);
+    let stop = stop_jobs(jobs, tokio::spawn(schedule.unwrap()));
     events.recv().await.unwrap();
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
-    let server = tokio::spawn(serve(redlock, socket, Router::new()));
+    let server = tokio::spawn(serve(redlock, socket, Router::new(), stop));
     request(address, 0).await;
 
     terminate(address).await;
@@ -146,6 +152,7 @@ async fn shut_down_during(work: Duration) -> (anyhow::Result<()>, usize) {
     proceed.send(true).unwrap();
     let grace_period = Duration::from_secs(30);
     let result = timeout(grace_period, server).await.unwrap().unwrap();
+    tokio::time::resume();
     (result, events.len())
 }
 
@@ -153,7 +160,7 @@ async fn shut_down_during(work: Duration) -> (anyhow::Result<()>, usize) {
 #[tokio::test]
 async fn periodic_and_detached_work_gets_the_time_that_the_requests_leave() {
     let _turn = SIGNALS.lock().await;
-    let (result, finished) = shut_down_during(Duration::from_secs(15)).await;
+    let (result, finished) = shut_down_during(SECOND * 15, SECOND * 15).await;
     result.unwrap();
     assert_eq!(finished, 2);
 }
@@ -162,10 +169,96 @@ async fn periodic_and_detached_work_gets_the_time_that_the_requests_leave() {
 #[tokio::test]
 async fn a_server_that_cuts_work_off_fails_and_names_the_locks() {
     let _turn = SIGNALS.lock().await;
-    let (result, finished) = shut_down_during(Duration::from_secs(60)).await;
-    let error = result.unwrap_err().to_string();
-    assert!(error.contains("lock:report") && error.contains("lock:order:7"));
-    assert_eq!(finished, 0);
+    for (job_time, task_time, lock) in [(60, 15, "lock:report"), (15, 60, "lock:order:7")] {
+        let (result, finished) = shut_down_during(SECOND * job_time, SECOND * task_time).await;
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains(lock), "{error}");
+        assert_eq!(finished, 1);
+    }
+}
+
+/// A server with the billing job, and with an event stream that never ends.
+struct BillingServer {
+    redlock: Redlock,
+    jobs: Redlock,
+    address: SocketAddr,
+    task: JoinHandle<anyhow::Result<()>>,
+}
+
+impl BillingServer {
+    /// Starts the server at this second of a minute.
+    async fn start(cluster: &InProcessCluster, second: u64) -> Self {
+        let now = cluster.now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        let start = now.next_multiple_of(60) + second;
+        tokio::time::pause();
+        sleep(Duration::from_secs(start - now)).await;
+        let redlock = cluster.connect().await;
+        let jobs = cluster.connect().await;
+        tokio::time::resume();
+        let schedule = schedule_billing(&jobs, redlock.clone()).unwrap();
+        let stop = stop_jobs(jobs.clone(), schedule);
+        let events = async || Body::from_stream(futures::stream::pending::<io::Result<String>>());
+        let app = Router::new().route("/events", get(events));
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let task = tokio::spawn(serve(redlock.clone(), socket, app, stop));
+        Self {
+            redlock,
+            jobs,
+            address,
+            task,
+        }
+    }
+
+    async fn open_stream(&self) -> TcpStream {
+        let mut stream = TcpStream::connect(self.address).await.unwrap();
+        let request = b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        stream.write_all(request).await.unwrap();
+        stream.read_u8().await.unwrap();
+        stream
+    }
+}
+
+/// At the signal, the run has its first account ahead of it, and the server has no request.
+/// The bug: one client served the schedule and the job's locks, and refused those during its drain.
+#[tokio::test]
+async fn a_job_that_takes_other_locks_finishes_its_run_after_sigterm() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = InProcessCluster::new();
+    cluster.take("lock:account:0");
+    let server = BillingServer::start(&cluster, 1).await;
+    request(server.address, 0).await;
+    let running = timeout(PATIENCE, async {
+        while server.jobs.holder("lock:billing").await.unwrap().is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    running.await.unwrap();
+
+    terminate(server.address).await;
+    tokio::time::pause();
+    cluster.remove("lock:account:0");
+    server.task.await.unwrap().unwrap();
+    assert_eq!(server.redlock.stats().attempts.won, 20, "billed accounts");
+}
+
+/// The stream keeps the server from draining for 25 s, and a tick comes 24 s after its start.
+/// The bug: the server claimed that tick, and cancelled the run at its deadline.
+#[tokio::test]
+async fn a_server_with_an_open_stream_leaves_the_ticks_after_sigterm_to_other_replicas() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = InProcessCluster::new();
+    let server = BillingServer::start(&cluster, 36).await;
+    let _stream = server.open_stream().await;
+
+    terminate(server.address).await;
+    tokio::time::pause();
+    let error = server.task.await.unwrap().unwrap_err();
+    assert_eq!(error.to_string(), "requests were still running");
+    let other = cluster.connect().await;
+    schedule_billing(&cluster.connect().await, other.clone()).unwrap();
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(other.stats().attempts.won, 20, "billed accounts");
 }
 
 #[tokio::test]
