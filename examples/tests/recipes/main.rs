@@ -17,6 +17,7 @@ mod recipes {
     pub mod detached_work;
     pub mod leader_loop;
     pub mod nightly_job;
+    mod nightly_job_test;
     #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod server_shutdown;
     pub mod worker_shutdown;
@@ -36,6 +37,7 @@ fn each_recipe_is_a_code_block_of_the_manual() {
         include_str!("../../../docs/guide.md"),
         include_str!("../../../docs/lock-types.md"),
         include_str!("../../../docs/periodic-jobs.md"),
+        include_str!("../../../docs/testing.md"),
     );
     let blocks = pages.split("```").filter_map(|it| it.split_once('\n'));
     let blocks: Vec<&str> = blocks.map(|(_language, code)| code).collect();
