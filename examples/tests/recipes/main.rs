@@ -12,6 +12,7 @@ mod shutdown;
 #[path = "../../recipes"]
 mod recipes {
     pub mod billing_job;
+    pub mod blocking_job;
     pub mod blocking_work;
     pub mod cancel_on_loss;
     pub mod detached_work;

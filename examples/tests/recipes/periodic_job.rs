@@ -1,11 +1,15 @@
-//! The recipe for a nightly job.
+//! The recipes for periodic jobs.
 
+use std::sync::mpsc;
+use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-use redlock_quorum::testing::InProcessCluster;
+use redlock_quorum::testing::{InProcessCluster, LocalCluster};
+use redlock_quorum::{Drained, Redlock};
 use tokio::time::sleep;
 
 use crate::PATIENCE;
+use crate::recipes::blocking_job::clean_up_regularly;
 use crate::recipes::nightly_job::schedule_report;
 
 #[tokio::test(start_paused = true)]
@@ -25,4 +29,29 @@ async fn the_nightly_job_runs_its_tick_of_03_00_after_an_outage_of_a_minute() {
     assert_eq!(redlock.stats().attempts.won, 2, "the claim and the run");
     redlock.drain(PATIENCE).await;
     schedule.await.unwrap();
+}
+
+/// The job's lateness equals its interval, so the first run begins at once.
+#[test]
+fn a_blocking_job_takes_blocking_locks_while_a_node_is_down_and_ends_with_the_drain() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let builder = Redlock::builder()
+        .nodes(cluster.urls())
+        .node_timeout(Duration::from_secs(3))
+        .connect_timeout(Duration::from_secs(4));
+    let jobs = builder.clone().connect_blocking().unwrap();
+    let redlock = builder.connect_blocking().unwrap();
+    cluster.kill(0).unwrap();
+    let (deleted, batches) = mpsc::channel();
+    let client = jobs.clone();
+    let schedule = thread::spawn(move || {
+        clean_up_regularly(&client, |batch| {
+            redlock.lock(format!("lock:batch:{batch}"))?.finish()?;
+            Ok(deleted.send(batch)?)
+        })
+    });
+    assert_eq!(batches.recv_timeout(PATIENCE), Ok(0));
+    assert_eq!(jobs.drain(PATIENCE), Drained::InTime);
+    schedule.join().unwrap().unwrap();
+    assert_eq!(batches.iter().take(2).collect::<Vec<_>>(), [1, 2]);
 }
