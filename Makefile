@@ -206,8 +206,8 @@ docker-image: ## build the image of a docker node from this machine's own Redis 
 docker-up: ## start five docker nodes, or repair them after a killed run; NODES=volatile for nodes without persistence
 	@sh docker/nodes.sh up $(or $(NODES),durable)
 
-docker-test: tool ## run the chaos scenarios on docker nodes, except those with clock jumps; REPORTS=DIR keeps the reports
-	@sh scripts/docker-test.sh $(REDLOCK)
+docker-test: tool ## run the manual's Docker test, and the chaos scenarios without clock jumps, on docker nodes; REPORTS=DIR keeps the reports
+	@TESTED="$(TESTED)" sh scripts/docker-test.sh $(REDLOCK)
 
 # The tool and the example service.
 SHOP := $(REDLOCK) $(TARGET)/debug/examples/shop

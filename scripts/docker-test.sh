@@ -1,12 +1,12 @@
 #!/bin/sh
 # Runs every ready-made scenario of `redlock chaos` against five containers and expects a clean verdict from each. Those
 # that step clocks have to be refused, because containers share their host's clock. Then attacks three containers as others
-# set them up, and containers that the tool starts itself.
+# set them up, and containers that the tool starts itself. Begins with the Rust test of docs/testing.md, "Docker nodes".
 #
 #   scripts/docker-test.sh REDLOCK...     the command that runs the tool
 #
 # REPORTS names a directory for the reports; by default none are kept. REDLOCK_NODE_IMAGE names the image; by default it is
-# that of `make docker-image`, if it has been built.
+# that of `make docker-image`, if it has been built. TESTED has cargo's options that select the packages to build.
 set -eu
 
 REFUSED=78 # exit code of a refused scenario
@@ -44,6 +44,9 @@ docker info >/dev/null 2>&1 || fail "the Docker daemon does not answer: docker i
 if docker image inspect redlock-node:local >/dev/null 2>&1; then
     export REDLOCK_NODE_IMAGE="${REDLOCK_NODE_IMAGE:-redlock-node:local}"
 fi
+# shellcheck disable=SC2086 # a word for each option
+"${CARGO:-cargo}" test --manifest-path "$here/Cargo.toml" ${TESTED:--p redlock-examples} --test docker ||
+    fail "the manual's Rust test has failed"
 scenarios=$("$@" chaos --list | cut -d ' ' -f 1)
 [ -n "$scenarios" ] || fail "redlock chaos --list has printed no scenario"
 sh "$here/docker/nodes.sh" up durable >/dev/null
