@@ -159,13 +159,13 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// The health check for a load balancer. An instance that drains or has no quorum can do no work,
-/// and responds with 503.
+/// The health check for a load balancer. It does not depend on the quorum, because all instances
+/// would fail it together, and clients would not get the response with `Retry-After`.
 async fn health(State(service): State<Arc<Service>>) -> (StatusCode, String) {
-    let status = if service.redlock.has_quorum() && !service.redlock.is_draining() {
-        StatusCode::OK
-    } else {
+    let status = if service.redlock.is_draining() {
         StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        StatusCode::OK
     };
     let nodes = service.redlock.nodes();
     let lines = nodes.iter().map(|node| format!("{node}\n"));
@@ -250,7 +250,7 @@ async fn run_demo(metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     let health = request(port, "GET", "/health").await?;
     println!("client: health: {}\n", health.replace('\n', "; "));
     as_expected &= outage.starts_with("503 service unavailable (Retry-After: ");
-    as_expected &= health.starts_with("503");
+    as_expected &= health.starts_with("200");
 
     let page = request(port, "GET", "/metrics").await?;
     println!("What Prometheus reads, a few lines of it:");
