@@ -53,6 +53,9 @@ const BUCKETS: [f64; 14] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0,
 ];
 
+/// The interval that the Prometheus exporter uses when it runs its own HTTP server.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
 struct Service {
     redlock: Redlock,
     /// A stand-in for the database that all instances share.
@@ -173,8 +176,15 @@ async fn health(State(service): State<Arc<Service>>) -> (StatusCode, String) {
 }
 
 async fn metrics(State(service): State<Arc<Service>>) -> String {
-    service.metrics.run_upkeep();
     service.metrics.render()
+}
+
+/// Moves the recorder's samples into their buckets. Otherwise they pile up while nobody scrapes.
+async fn run_upkeep(metrics: PrometheusHandle) {
+    loop {
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
+        metrics.run_upkeep();
+    }
 }
 
 fn routes(service: Arc<Service>) -> Router {
@@ -191,6 +201,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let metrics = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BUCKETS)?
         .install_recorder()?;
+    tokio::spawn(run_upkeep(metrics.clone()));
     match std::env::var("REDLOCK_NODES") {
         Ok(nodes) => {
             let redlock = Redlock::connect(nodes.split(',')).await?;
