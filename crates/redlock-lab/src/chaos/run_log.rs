@@ -96,11 +96,11 @@ struct PendingLock {
     asked_at: u64,
 }
 
-/// The whole period in which a client tried to acquire a resource, successfully or not. A client
+/// The whole period in which a client tried to acquire a lock, successfully or not. A client
 /// retries after a failed call, so consecutive calls form one period.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct WantPeriod {
-    pub(crate) resource: usize,
+    pub(crate) resources: Vec<usize>,
     pub(crate) from: u64,
     pub(crate) until: u64,
 }
@@ -586,19 +586,18 @@ impl ClientLog {
     }
 
     pub(crate) fn want_periods(&self) -> impl Iterator<Item = WantPeriod> {
-        let won = self.holds.iter().map(|hold| WantPeriod {
-            resource: hold.resource,
-            from: hold.wanted_at,
-            until: hold.acquired_at,
+        let locks = self.holds.chunk_by(|_, next| next.resource_index > 0);
+        let won = locks.map(|holds| WantPeriod {
+            resources: holds.iter().map(|hold| hold.resource).collect(),
+            from: holds[0].wanted_at,
+            until: holds[0].acquired_at,
         });
-        let in_vain = self
-            .waits
-            .iter()
-            .filter(|wait| wait.outcome == WaitOutcome::CutShort);
-        won.chain(in_vain.map(|wait| WantPeriod {
-            resource: wait.resource,
-            from: wait.wanted_at,
-            until: wait.until,
+        let calls = self.waits.chunk_by(|_, next| next.resource_index > 0);
+        let in_vain = calls.filter(|waits| waits[0].outcome == WaitOutcome::CutShort);
+        won.chain(in_vain.map(|waits| WantPeriod {
+            resources: waits.iter().map(|wait| wait.resource).collect(),
+            from: waits[0].wanted_at,
+            until: waits[0].until,
         }))
     }
 

@@ -1,9 +1,10 @@
 //! The availability of locks during a run: the share of the time in which they could be acquired.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use super::super::run_log::{RunLog, WantPeriod};
+use super::super::run_log::RunLog;
 use super::guarantees::client_pauses;
 
 /// The longest time that passing a lock to the next holder takes in a healthy run. Shorter periods
@@ -17,7 +18,7 @@ pub(crate) struct Availability {
     /// resources would hide most of an outage, because each client waits for only one lock.
     pub(crate) share: f64,
     /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
-    /// client held.
+    /// client held. A lock of several resources is held while any of them is.
     pub(crate) gaps: Vec<AvailabilityGap>,
 }
 
@@ -36,44 +37,17 @@ impl AvailabilityGap {
 
 impl Availability {
     pub(super) fn until(end: u64, log: &RunLog) -> Self {
-        let mut resources: BTreeMap<usize, Vec<(u64, UsageChange)>> = BTreeMap::new();
-        let mut span = |resource: usize, from: u64, until: u64, changes: [UsageChange; 2]| {
-            let from = from.max(log.began_at);
-            let until = until.min(end);
-            if from < until {
-                resources
-                    .entry(resource)
-                    .or_default()
-                    .extend([(from, changes[0]), (until, changes[1])]);
-            }
-        };
-        for (number, client) in log.clients.iter().enumerate() {
-            for hold in &client.holds {
-                let until = client.hold_end_or_kill_time(hold);
-                span(hold.resource, hold.acquired_at, until, HOLD);
-            }
-            for WantPeriod {
+        let mut gaps = Vec::new();
+        for (resource, waits) in waits_for_free_locks(end, log) {
+            gaps.extend(waits.0.into_iter().map(|wait| AvailabilityGap {
                 resource,
-                mut from,
-                until,
-            } in client.want_periods()
-            {
-                // The time in which a client was paused does not count as waiting.
-                for (_, pause) in client_pauses(log).filter(|(paused, _)| *paused == number) {
-                    let over = pause.healed_at.unwrap_or(end);
-                    if pause.at < until && from < over {
-                        span(resource, from, pause.at, WAIT);
-                        from = over;
-                    }
-                }
-                span(resource, from, until, WAIT);
-            }
+                from: wait.start,
+                until: wait.end,
+            }));
         }
-        let gaps: Vec<AvailabilityGap> = resources
-            .into_iter()
-            .flat_map(|(resource, changes)| find_gaps(resource, changes))
-            .collect();
-        let missing = time_covered_by(&gaps).as_secs_f64();
+        gaps.retain(|gap| gap.length() > HAND_OVER);
+        let missing = Periods::union(gaps.iter().map(|gap| gap.from..gap.until));
+        let missing = missing.length().as_secs_f64();
         let all = Duration::from_nanos(end.saturating_sub(log.began_at)).as_secs_f64();
         let share = if all > 0.0 { 1.0 - missing / all } else { 0.0 };
         Self { share, gaps }
@@ -88,58 +62,79 @@ impl Availability {
     }
 }
 
-/// Returns the time in which at least one of `gaps` lasted.
-fn time_covered_by(gaps: &[AvailabilityGap]) -> Duration {
-    let mut gaps = gaps.to_vec();
-    gaps.sort_unstable_by_key(|gap| gap.from);
-    let mut covered = 0;
-    let mut end = 0;
-    for gap in gaps {
-        covered += gap.until.saturating_sub(gap.from.max(end));
-        end = gap.until.max(end);
-    }
-    Duration::from_nanos(covered)
-}
-
-/// A change in the number of holders or waiters of a resource. Simultaneous changes are sorted in
-/// the order of the variants, so that passing a lock on without delay creates no gap.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum UsageChange {
-    Held,
-    Satisfied,
-    Released,
-    Wanted,
-}
-
-const HOLD: [UsageChange; 2] = [UsageChange::Held, UsageChange::Released];
-const WAIT: [UsageChange; 2] = [UsageChange::Wanted, UsageChange::Satisfied];
-
-fn find_gaps(resource: usize, mut changes: Vec<(u64, UsageChange)>) -> Vec<AvailabilityGap> {
-    changes.sort_unstable();
-    let mut held = 0_usize;
-    let mut wanted = 0_usize;
-    let mut since = None;
-    let mut gaps = Vec::new();
-    for (at, change) in changes {
-        match change {
-            UsageChange::Held => held += 1,
-            UsageChange::Released => held -= 1,
-            UsageChange::Wanted => wanted += 1,
-            UsageChange::Satisfied => wanted -= 1,
-        }
-        match (since, held == 0 && wanted > 0) {
-            (None, true) => since = Some(at),
-            (Some(from), false) => {
-                since = None;
-                gaps.push(AvailabilityGap {
-                    resource,
-                    from,
-                    until: at,
-                });
+/// Returns for each resource when a running client waited for it, and no live client held any
+/// resource of the awaited lock.
+fn waits_for_free_locks(end: u64, log: &RunLog) -> BTreeMap<usize, Periods> {
+    let held = Periods::by_resource(log.clients.iter().flat_map(|client| {
+        client.holds.iter().map(|hold| {
+            let until = client.hold_end_or_kill_time(hold);
+            (hold.resource, hold.acquired_at..until)
+        })
+    }));
+    let mut waits = Vec::new();
+    for (number, client) in log.clients.iter().enumerate() {
+        let pauses = client_pauses(log).filter(|(paused, _)| *paused == number);
+        let pauses = pauses.map(|(_, pause)| pause.at..pause.healed_at.unwrap_or(end));
+        let paused = Periods::union(pauses);
+        for want in client.want_periods() {
+            let wanted = want.from.max(log.began_at)..want.until.min(end);
+            let running = Periods::union([wanted]).without(&paused);
+            let holds = want.resources.iter().filter_map(|one| held.get(one));
+            for period in holds.fold(running, Periods::without).0 {
+                waits.extend(want.resources.iter().map(|one| (*one, period.clone())));
             }
-            (None, false) | (Some(_), true) => {}
         }
     }
-    gaps.retain(|gap| gap.length() > HAND_OVER);
-    gaps
+    Periods::by_resource(waits)
+}
+
+/// A set of times, as sorted periods that are not empty and do not touch each other.
+struct Periods(Vec<Range<u64>>);
+
+impl Periods {
+    fn union(periods: impl IntoIterator<Item = Range<u64>>) -> Self {
+        let mut periods = Vec::from_iter(periods);
+        periods.retain(|period| !period.is_empty());
+        periods.sort_unstable_by_key(|period| period.start);
+        let mut union: Vec<Range<u64>> = Vec::new();
+        for period in periods {
+            match union.last_mut() {
+                Some(last) if period.start <= last.end => last.end = last.end.max(period.end),
+                Some(_) | None => union.push(period),
+            }
+        }
+        Self(union)
+    }
+
+    /// Returns the union of each resource's periods.
+    fn by_resource(
+        periods: impl IntoIterator<Item = (usize, Range<u64>)>,
+    ) -> BTreeMap<usize, Self> {
+        let mut lists: BTreeMap<usize, Vec<Range<u64>>> = BTreeMap::new();
+        for (resource, period) in periods {
+            lists.entry(resource).or_default().push(period);
+        }
+        let lists = lists.into_iter();
+        lists
+            .map(|(resource, list)| (resource, Self::union(list)))
+            .collect()
+    }
+
+    fn without(self, other: &Self) -> Self {
+        let mut rest = Vec::new();
+        for Range { mut start, end } in self.0 {
+            let first = other.0.partition_point(|cut| cut.end <= start);
+            for cut in other.0[first..].iter().take_while(|cut| cut.start < end) {
+                rest.push(start..cut.start);
+                start = cut.end;
+            }
+            rest.push(start..end);
+        }
+        Self::union(rest)
+    }
+
+    fn length(&self) -> Duration {
+        let lengths = self.0.iter().map(|period| period.end - period.start);
+        Duration::from_nanos(lengths.sum())
+    }
 }

@@ -389,13 +389,15 @@ fn check_progress(log: &RunLog, guarantees: &Guarantees) -> Verdict {
     for (client, seen) in log.clients.iter().enumerate() {
         let wants = seen.want_periods();
         let long = wants.filter(|want| want.until - want.from > nanos(guarantees.progress_bound));
-        let waiters = long.map(|want| Waiter {
-            client: client_name(client),
-            resource: resource_name(want.resource),
-            requested_at: want.from,
-            left_at: want.until,
-        });
-        let waiters: Vec<Waiter> = waiters.collect();
+        let mut waiters = Vec::new();
+        for want in long {
+            waiters.extend(want.resources.iter().map(|resource| Waiter {
+                client: client_name(client),
+                resource: resource_name(*resource),
+                requested_at: want.from,
+                left_at: want.until,
+            }));
+        }
         if waiters.is_empty() {
             continue;
         }

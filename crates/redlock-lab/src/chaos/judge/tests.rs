@@ -370,6 +370,36 @@ fn availability_is_the_share_of_the_time_in_which_no_lock_has_a_gap() {
     assert!((share - 0.4).abs() < 1e-9, "{share}");
 }
 
+/// The bug: a client waited for two resources, one of which was held, and the other had a gap.
+#[test]
+fn a_wait_for_several_resources_is_a_gap_only_while_all_of_them_are_free() {
+    let acquired = EventKind::Acquired {
+        deadline: at(9_000),
+        fencing_token: 2,
+        token: "client-1.1:2".to_owned(),
+        slot: None,
+    };
+    for end in [Some(acquired), None] {
+        let mut log = run(2);
+        hold(&mut log, 0, [0, 10, 2_000, 3_000], 1);
+        let both = EventKind::Attempt {
+            resources: vec![1, 0],
+            sharing: Sharing::Exclusive,
+        };
+        say(&mut log, 1, 100, both);
+        match end {
+            Some(acquired) => say(&mut log, 1, 5_000, acquired),
+            None => log.handle_process_exit(1, at(5_000)),
+        }
+        let gaps = [0, 1].map(|resource| AvailabilityGap {
+            resource,
+            from: at(2_000),
+            until: at(5_000),
+        });
+        assert_eq!(judged(&log).availability.gaps, gaps);
+    }
+}
+
 #[test]
 fn a_write_after_expiry_is_tallied_as_late_if_accepted_and_as_stale_if_refused() {
     let mut log = run(2);
