@@ -149,8 +149,16 @@ for = "9s"
 #[cfg(target_os = "linux")]
 #[test]
 fn overlaps_under_excessive_clock_drift_are_reported_but_do_not_fail_the_run() {
-    let ended = calm_chaos(&scenario(FAST), "--scenario mine.toml");
-    let report = reports(&ended, 0, &json!({}));
+    let scene = scenario(FAST);
+    let ended = start(&scene, "--scenario mine.toml --seeds 1 --report .").finish();
+    // The bug: neither the verdict nor the report's heading mentioned the overlaps.
+    let overlaps = "two clients held one lock …(excused)";
+    let advice = "A node's clock ran 500 % fast…";
+    ended.prints(0, &format!("…seed 1: clean; {overlaps}\n…"));
+    ended.prints(0, &format!("…\nCLEAN: …; {overlaps}\n  {advice}"));
+    let heading = format!("…<header>…{overlaps}…clock_drift_factor…</header>…");
+    assert_like(&scene.read("report.html"), &heading);
+    let report: Value = serde_json::from_str(&scene.read("report.json")).unwrap();
     let excused = report["excused"].as_array().unwrap();
     let is_overlap = |violation: &Value| violation["kind"] == "overlap";
     assert!(

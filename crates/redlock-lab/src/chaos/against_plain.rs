@@ -8,9 +8,9 @@ use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report, output};
 use serde_json::{Value, json};
 
-use super::Args;
 use super::fenced_store::Stamping;
 use super::report::ReportData;
+use super::{Args, format_occurrences};
 
 /// The settings that reduce this library to Redlock as the Redis documentation specifies it: no
 /// restart guard, no clock guard, no renewals, and retries after random delays.
@@ -185,13 +185,4 @@ fn violations_of_kinds<'a>(
 
 fn violation_time(violation: &Value) -> f64 {
     violation["at"].as_f64().unwrap_or(f64::INFINITY)
-}
-
-fn format_occurrences(number: u64) -> String {
-    match number {
-        0 => "never".to_owned(),
-        1 => "once".to_owned(),
-        2 => "twice".to_owned(),
-        number => format!("{number} times"),
-    }
 }

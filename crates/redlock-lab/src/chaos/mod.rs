@@ -517,3 +517,12 @@ fn lock_keys(prefix: &str, work: scenario::Workload) -> Vec<String> {
         .chain(slots)
         .collect()
 }
+
+fn format_occurrences(number: u64) -> String {
+    match number {
+        0 => "never".to_owned(),
+        1 => "once".to_owned(),
+        2 => "twice".to_owned(),
+        number => format!("{number} times"),
+    }
+}

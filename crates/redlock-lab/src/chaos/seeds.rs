@@ -1,5 +1,6 @@
 //! `redlock chaos --seeds`: runs a scenario with consecutive seeds, until a run is not clean.
 
+use std::fmt::Write as _;
 use std::future::ready;
 
 use redlock_console::signals::{ENDING, Signals};
@@ -47,6 +48,8 @@ pub(super) async fn run_seeds(mut args: Args, count: u64, report: Report) -> Res
 struct Summary {
     /// The seed and the verdict of each run.
     runs: Vec<Value>,
+    /// The same as text, with a line for each run.
+    lines: String,
     last_text: String,
     last_json: Value,
 }
@@ -58,6 +61,12 @@ impl Summary {
         let verdict = &self.last_json["verdict"];
         self.runs
             .push(json!({ "seed": data.run.seed, "verdict": verdict }));
+        let verdict = verdict.as_str().unwrap_or_default();
+        let _ = write!(self.lines, "  seed {}: {verdict}", data.run.seed);
+        if let Some(overlaps) = &data.judgement.overlaps {
+            let _ = write!(self.lines, "; {overlaps}");
+        }
+        self.lines.push('\n');
     }
 
     fn print(mut self, args: &Args, count: u64) -> Result<(), Failure> {
@@ -68,11 +77,11 @@ impl Summary {
             self.last_json["runs"] = self.runs.into();
             return output::print_json(&self.last_json);
         }
-        let mut text = format!("ran {} of {count} seeds\n", self.runs.len());
-        for run in &self.runs {
-            let verdict = run["verdict"].as_str().unwrap_or_default();
-            text += &format!("  seed {}: {verdict}\n", run["seed"]);
-        }
-        args.print_text_verdict(&format!("{text}\n{}", self.last_text))
+        args.print_text_verdict(&format!(
+            "ran {} of {count} seeds\n{}\n{}",
+            self.runs.len(),
+            self.lines,
+            self.last_text
+        ))
     }
 }

@@ -81,6 +81,7 @@ pub(super) fn draw_scenario(nodes: usize, workers: usize, seed: u64) -> Scenario
         instances: 0,
         recovery: None,
         has_finite_work: false,
+        allows_excuses: true,
         stamping: Stamping::default(),
         work: Workload {
             resources: 1,

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use redlock_console::settings::value_of;
-use redlock_quorum::Settings;
+use redlock_quorum::{Redlock, Settings};
 use redlock_testing::history::{Assumption, Breach};
 use redlock_testing::{Clients, ClockStep, Nemesis};
 
@@ -41,7 +41,7 @@ pub(crate) struct Guarantees {
     pub(crate) max_ttl: Duration,
     /// How far clocks may drift apart during one TTL.
     pub(crate) drift: Duration,
-    /// How much faster than real time a clock may run, in parts per million.
+    /// The `clock_drift_factor`, in parts per million.
     pub(crate) drift_ppm: i64,
     pub(crate) quarantine: Quarantine,
     /// Whether a flush is beyond what the restart guard promises with these settings and faults.
@@ -72,7 +72,6 @@ impl Guarantees {
             .parse()
             .unwrap_or_default();
         let ttl = settings.ttl();
-        let drift_ppm = (factor * 1e6) as i64;
         Self {
             nodes: settings.nodes(),
             quorum: settings.quorum(),
@@ -81,7 +80,7 @@ impl Guarantees {
             drift: ttl
                 .saturating_sub(settings.validity_after(Duration::ZERO))
                 .max(ttl / 100),
-            drift_ppm: drift_ppm.max(DRIFT_PPM),
+            drift_ppm: (factor * 1e6).round() as i64,
             quarantine: Quarantine {
                 length: settings.quarantine(),
                 volatile_nodes: BTreeSet::new(),
@@ -116,7 +115,7 @@ impl Guarantees {
     pub(crate) fn assumption_broken_by(&self, nemesis: &Nemesis) -> Option<Assumption> {
         match nemesis {
             Nemesis::FlushAll if self.is_flush_unprotected => Some(Assumption::Memory),
-            Nemesis::ClockRate { ppm } if i64::from(*ppm) > self.drift_ppm => {
+            Nemesis::ClockRate { ppm } if i64::from(*ppm) > self.drift_ppm.max(DRIFT_PPM) => {
                 Some(Assumption::Clocks)
             }
             // These faults break no safety assumption. Some affect neither keys nor clocks, and
@@ -134,6 +133,36 @@ impl Guarantees {
             | Nemesis::ScriptFlush
             | _ => None,
         }
+    }
+
+    /// Names the `clock_drift_factor` that covers the fastest clock of the run. Returns `None` if the
+    /// run's own factor does.
+    pub(super) fn drift_advice(&self, log: &RunLog) -> Option<String> {
+        let rates = log
+            .faults
+            .iter()
+            .filter_map(|applied| match applied.action {
+                FaultAction::Node {
+                    nemesis: Nemesis::ClockRate { ppm },
+                    ..
+                } => Some(ppm),
+                FaultAction::Node { .. }
+                | FaultAction::Client { .. }
+                | FaultAction::Command { .. } => None,
+            });
+        let ppm = rates.max().filter(|ppm| i64::from(*ppm) > self.drift_ppm)?;
+        let factor = f64::from(ppm) / 1e6;
+        // The library knows which factors are valid. Nothing is connected.
+        let builder = Redlock::builder().nodes(["redis://node"]);
+        let remedy = match builder.clock_drift_factor(factor).settings() {
+            Ok(_) => format!("A factor of {factor} or more covers that rate."),
+            Err(_) => "No valid factor covers that rate.".to_owned(),
+        };
+        Some(format!(
+            "A node's clock ran {} % fast, but clock_drift_factor is {}. {remedy}",
+            f64::from(ppm) / 1e4,
+            self.drift_ppm as f64 / 1e6,
+        ))
     }
 
     /// Returns the periods in which a client was running and could reach a quorum.

@@ -5,6 +5,7 @@ mod guarantees;
 mod latency;
 pub(super) mod leftovers;
 mod lock_usage;
+mod overlaps;
 mod plan_coverage;
 mod service_coverage;
 mod service_figures;
@@ -27,6 +28,7 @@ use self::availability::AvailabilityGap;
 pub(crate) use self::guarantees::Guarantees;
 use self::guarantees::client_pauses;
 pub(crate) use self::latency::Latency;
+pub(crate) use self::overlaps::Overlaps;
 pub(crate) use self::service_figures::LockFigures;
 use self::stalls::{Stall, StallKind};
 pub(crate) use self::starvation::Starvation;
@@ -54,6 +56,8 @@ pub(crate) struct Judgement {
     pub(crate) other_violations: Vec<OtherViolation>,
     /// The violations that are excused because a fault broke an assumption.
     pub(crate) excused: Vec<Violation>,
+    /// How often two clients held one lock, excused or not. `None` if that never happened.
+    pub(crate) overlaps: Option<Overlaps>,
     /// Each planned part of the run that did not take place, as a sentence without a full stop.
     pub(crate) untested: Vec<String>,
     /// The clients that could not acquire a lock, longest wait first.
@@ -115,7 +119,11 @@ pub(crate) struct RecoveryTimes {
 
 pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenario) -> Judgement {
     let sections = holds_as_sections(log);
-    let breaches = guarantees.assumption_breaches(log);
+    let breaches = if scenario.allows_excuses {
+        guarantees.assumption_breaches(log)
+    } else {
+        Vec::new()
+    };
     let verdict = history::check(&sections)
         .and(check_semaphore(log))
         .and(history::check_losses(
@@ -162,6 +170,7 @@ pub(crate) fn judge_run(log: &RunLog, guarantees: &Guarantees, scenario: &Scenar
         violations: verdict.violations().to_vec(),
         other_violations,
         excused: verdict.excused().to_vec(),
+        overlaps: Overlaps::of(&verdict, log, guarantees),
         counts: count_events(log),
         untested,
         service_locks: service_figures::lock_figures(log, guarantees, scenario),

@@ -189,6 +189,33 @@ fn overlapping_holds_are_excused_only_after_clock_drift_beyond_the_bound() {
     }
 }
 
+/// The bug: no scenario could fail on clocks that were too fast for the default drift.
+#[test]
+fn overlaps_under_a_fast_clock_fail_a_scenario_without_excuses_and_name_a_factor() {
+    let covered = "A node's clock ran 3 % fast, but clock_drift_factor is 0.01. A factor of 0.03 or \
+                   more covers that rate.";
+    let uncovered = "A node's clock ran 10 % fast, but clock_drift_factor is 0.01. No valid factor \
+                     covers that rate.";
+    for (line, ppm, is_excused, advice) in [
+        ("", 30_000, true, Some(covered)),
+        ("excuses = false", 30_000, false, Some(covered)),
+        ("excuses = true", 100_000, true, Some(uncovered)),
+        ("", 10_000, false, None),
+    ] {
+        let mut log = run(2);
+        hit(&mut log, node(0, Nemesis::ClockRate { ppm }), 0, 1_000);
+        hold(&mut log, 0, [0, 10, 500, 3000], 1);
+        assert!(judged(&log).overlaps.is_none());
+        hold(&mut log, 1, [0, 400, 500, 3000], 2);
+        let scenario = Scenario::of_text(&format!("about = 'x'\nduration = '60s'\n{line}"));
+        let judgement = judge_run(&log, &promise(), &scenario);
+        assert_eq!(judgement.failures.is_empty(), is_excused, "{line} {ppm}");
+        let overlaps = judgement.overlaps.unwrap();
+        assert_eq!(overlaps.to_string().ends_with("once (excused)"), is_excused);
+        assert_eq!(overlaps.drift_advice.as_deref(), advice);
+    }
+}
+
 #[test]
 fn a_long_wait_for_a_free_lock_fails_the_run_unless_client_or_majority_is_paused() {
     let waits = |hits: &[(FaultAction, u64, u64)]| {

@@ -30,10 +30,11 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta \
          name=\"viewport\" content=\"width=device-width\">\n<title>{verdict}: redlock chaos \
          {name}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n<header><p \
-         class=\"badge {class}\">{verdict}</p><h1>redlock chaos: {name}</h1><p \
+         class=\"badge {class}\">{verdict}</p><h1>redlock chaos: {name}</h1>{overlaps}<p \
          class=\"about\">{about}</p><p \
          class=\"setup\">{setup}</p></header>\n{wrong}{figures}\n{locks}<h2>Timeline</h2>\n{timeline}\n{hits}{output}<h2>Acquire \
          latency of the built-in clients</h2>\n{chart_legend}\n{chart}\n{denied}{excused}{faults}{again}\n</main>\n</body>\n</html>\n",
+        overlaps = overlaps_heading(data),
         about = escaped(&run.scenario.about),
         setup = escaped(&describe_setup(data)),
         wrong = failures_section(data),
@@ -54,6 +55,17 @@ pub(super) fn render(data: ReportData<'_>) -> String {
 const CHART_LEGEND: &str = "<p class=\"legend\"><i class=\"line p50\"></i>median <i class=\"line p99\"></i>p99 <i \
      class=\"line slowest\"></i>max <span>(locks that are held only briefly; a gap means that \
      none was acquired)</span></p>";
+
+fn overlaps_heading(data: ReportData<'_>) -> String {
+    let Some(overlaps) = &data.judgement.overlaps else {
+        return String::new();
+    };
+    let advice = overlaps.drift_advice.as_deref().unwrap_or_default();
+    format!(
+        "<p class=\"overlaps\"><b>In this run, {overlaps}.</b> {}</p>",
+        escaped(advice)
+    )
+}
 
 fn describe_setup(data: ReportData<'_>) -> String {
     let ReportData { run, log, .. } = data;
@@ -211,8 +223,8 @@ fn excused_violations_section(data: ReportData<'_>) -> String {
     format!(
         "<h2>Outside the assumptions</h2>\n<p>A fault deliberately broke an assumption that \
          mutual exclusion depends on. Mutual exclusion was violated {} times as a result, which \
-         does not fail the run. The fencing tokens stayed in order, and the store used them to \
-         reject {} stale writes.</p>{}\n",
+         fails a run only if its scenario has <code>excuses = false</code>. The fencing tokens \
+         stayed in order, and the store used them to reject {} stale writes.</p>{}\n",
         judgement.excused.len(),
         judgement.counts.stale_writes,
         render_expandable_list(&texts)

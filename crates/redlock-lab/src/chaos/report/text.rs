@@ -83,9 +83,9 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     if !judgement.excused.is_empty() {
         let _ = writeln!(
             text,
-            "  {} violations of mutual exclusion while a fault deliberately broke an assumption; \
-             the first was:\n    {}",
-            judgement.excused.len(),
+            "  {} of mutual exclusion while a fault deliberately broke an assumption, which fails \
+             a run only if its scenario has `excuses = false`; the first was:\n    {}",
+            pluralize(judgement.excused.len(), "violation"),
             judgement.excused[0].since(log.began_at)
         );
     }
@@ -99,35 +99,23 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         text.push_str("  clients that could not acquire a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
-    match judgement.verdict() {
-        RunVerdict::Clean => {
-            text.push_str("CLEAN: no guarantee of the lock was violated");
-            if let Some(warning) = judgement.warning() {
-                let _ = write!(text, ", but {warning}");
-            } else if !log.service.instances.is_empty() {
-                text.push_str(", and no bug of your service was found");
-            }
-            text.push('\n');
-            return text;
+    text.push_str(&describe_verdict(data));
+    if let Some(overlaps) = &judgement.overlaps {
+        let _ = write!(text, "; {overlaps}");
+        if let Some(advice) = &overlaps.drift_advice {
+            let _ = write!(text, "\n  {advice}");
         }
+    }
+    text.push('\n');
+    match judgement.verdict() {
+        RunVerdict::Clean => return text,
         RunVerdict::Inconclusive => {
-            text.push_str("INCONCLUSIVE: nothing failed, but not everything was tested\n");
             write_bullet_list(&mut text, " ", &judgement.untested, FAILURES_SHOWN);
             let _ = writeln!(text, "to reproduce: {}", run.command);
             return text;
         }
         RunVerdict::Violated => {}
     }
-    let is_wrong = if judgement.failures.len() == 1 {
-        "thing is"
-    } else {
-        "things are"
-    };
-    let _ = writeln!(
-        text,
-        "NOT CLEAN: {} {is_wrong} wrong",
-        judgement.failures.len()
-    );
     write_bullet_list(&mut text, " ", &judgement.failures, FAILURES_SHOWN);
     if let Some(advice) = judgement.advice() {
         let _ = writeln!(text, "  {advice}");
@@ -138,6 +126,28 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     }
     let _ = writeln!(text, "to reproduce: {}", run.command);
     text
+}
+
+fn describe_verdict(data: ReportData<'_>) -> String {
+    let ReportData { log, judgement, .. } = data;
+    match judgement.verdict() {
+        RunVerdict::Clean => {
+            let mut text = "CLEAN: no guarantee of the lock was violated".to_owned();
+            if let Some(warning) = judgement.warning() {
+                let _ = write!(text, ", but {warning}");
+            } else if !log.service.instances.is_empty() {
+                text.push_str(", and no bug of your service was found");
+            }
+            text
+        }
+        RunVerdict::Inconclusive => {
+            "INCONCLUSIVE: nothing failed, but not everything was tested".to_owned()
+        }
+        RunVerdict::Violated => match judgement.failures.len() {
+            1 => "NOT CLEAN: 1 thing is wrong".to_owned(),
+            count => format!("NOT CLEAN: {count} things are wrong"),
+        },
+    }
 }
 
 fn write_bullet_list(text: &mut String, indent: &str, lines: &[String], most: usize) {

@@ -76,6 +76,8 @@ pub(crate) struct Scenario {
     pub(crate) recovery: Option<Duration>,
     /// Whether the service may run out of work, as declared with `--finite-work`.
     pub(crate) has_finite_work: bool,
+    /// Whether a fault that breaks a safety assumption excuses the violations that it explains.
+    pub(crate) allows_excuses: bool,
     pub(crate) stamping: Stamping,
     pub(crate) work: Workload,
     /// The scenario's lock settings. The user's own settings override them.
@@ -384,6 +386,7 @@ fn read_scenario(
     });
     let stamping = values::keyword_parser(STAMPINGS);
     let stamping = fields.read_or_default("stamp", Stamping::default(), stamping);
+    let allows_excuses = fields.read_or_default("excuses", true, values::parse_boolean);
     // Validate fault times against the file's duration or `--duration`, whichever is longer.
     // Shortening a run is then no error: the verdict lists the faults that were cut off as
     // untested.
@@ -430,6 +433,7 @@ fn read_scenario(
         instances,
         recovery: recovery.map(|(period, _)| period).filter(|_| instances > 0),
         has_finite_work: false,
+        allows_excuses,
         stamping,
         work,
         settings,

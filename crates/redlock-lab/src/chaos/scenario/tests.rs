@@ -11,6 +11,7 @@ fn scenario_errors_have_a_cause_and_a_location() {
             "nodes = 32",
             "t.toml:3:9: nodes: 32; must be a whole number between 1 and 31",
         ),
+        ("excuses = 0", "excuses: 0; must be true or false"),
         ("work = 3", "work: 3; must be a table"),
         (
             "[work]\nhold = \"fast\"",

@@ -93,6 +93,12 @@ pub(super) fn parse_string(value: &DeValue<'_>) -> Result<String, String> {
         .ok_or_else(|| "must be a string".to_owned())
 }
 
+pub(super) fn parse_boolean(value: &DeValue<'_>) -> Result<bool, String> {
+    value
+        .as_bool()
+        .ok_or_else(|| "must be true or false".to_owned())
+}
+
 /// Returns a parser for an integer from `least` to `most`.
 pub(super) fn integer_parser<T>(least: T, most: T) -> impl Fn(&DeValue<'_>) -> Result<T, String>
 where
