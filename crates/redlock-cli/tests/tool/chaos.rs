@@ -477,6 +477,18 @@ fn containers_of_a_project_are_listed_even_without_confirmation() {
     with_docker(&Scene::new(1), docker, options).tells(71, listed);
 }
 
+/// The bug: settings for three nodes were silently tested on the five of `make docker-up`.
+#[test]
+fn the_containers_of_make_docker_up_are_announced_before_the_settings_are_checked() {
+    let scene = Scene::new(1);
+    let urls = [1, 2, 3].map(|port| format!("redis://127.0.0.1:{port}"));
+    // This quorum is invalid for five nodes, so the run never starts.
+    scene.write("own.toml", format!("nodes = {urls:?}\nquorum = 2\n"));
+    let docker = "echo image network 127.0.0.1";
+    let notice = "…the 5 nodes of `make docker-up`, although your settings list 3;…quorum…";
+    with_docker(&scene, docker, "--nodes docker --config own.toml").tells(78, notice);
+}
+
 /// The bug: the refusal came only after the containers had started.
 #[test]
 fn clock_faults_are_refused_before_any_container_starts() {

@@ -39,7 +39,7 @@ use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report, clock, output};
 use redlock_quorum::monitoring::Persistence;
 use redlock_quorum::{NodeFailure, NodeOptions, RedlockBuilder, Settings};
-use redlock_testing::{ClientContainer, Durability};
+use redlock_testing::{ClientContainer, DockerNodes, Durability};
 
 use self::judge::{Guarantees, RunVerdict, judge_run};
 pub use self::options::Args;
@@ -88,6 +88,10 @@ async fn run_once(
     let mut signals = Signals::listen(&ENDING)?;
     let seed = args.seed.map_or_else(crate::seed::random_seed, Ok)?;
     let kind = NodeSource::parse(&args.nodes, args.image.as_deref())?;
+    // This comes first, because the number of nodes can make a valid quorum invalid.
+    if kind == NodeSource::Docker {
+        report.notice(describe_standard_containers(args));
+    }
     let containers = match &args.instances {
         Some(instances) => instances.container_names()?,
         None => Vec::new(),
@@ -191,6 +195,20 @@ async fn run_once(
         (RunVerdict::Clean, RunEnd::Completed) => Exit::SUCCESS,
         (RunVerdict::Inconclusive, RunEnd::Completed) => Exit::INCONCLUSIVE,
     })
+}
+
+/// Says that the run uses the containers of `make docker-up`, whatever the number of nodes in the
+/// user's settings.
+fn describe_standard_containers(args: &Args) -> String {
+    let count = DockerNodes::STANDARD.len();
+    let mismatch = match settings::node_names_from_config(args) {
+        Some(own) if own.len() != count => format!(", although your settings list {}", own.len()),
+        Some(_) | None => String::new(),
+    };
+    format!(
+        "using the {count} nodes of `make docker-up`{mismatch}; with --image, the run starts \
+         containers of its own"
+    )
 }
 
 /// Checks that the scenario can be played with this number of instances.
