@@ -67,6 +67,17 @@ fn tune_write_saves_proposals_keeps_comments_and_refuses_invalid_settings() {
     assert_eq!(scene.read("redlock.toml"), before);
 }
 
+/// The bug: on nodes that are not durable, `max_ttl` was lowered to 20 s. The quarantine stayed the
+/// same, and longer locks were refused.
+#[test]
+fn tune_write_keeps_a_raised_max_ttl() {
+    let scene = Scene::new(3);
+    scene.all("CONFIG SET appendonly no");
+    scene.write("redlock.toml", "max_ttl = \"5m\"\n");
+    scene.run(&format!("{TUNE} --write=redlock.toml")).ends(0);
+    assert_like(&scene.read("redlock.toml"), "max_ttl = \"5m\"\n…");
+}
+
 /// The bug: a failed write left the file empty.
 #[test]
 fn a_failed_write_leaves_the_settings_file_unchanged() {

@@ -65,7 +65,8 @@ pub(crate) struct Args {
     /// How long to measure, from 1s to 1h.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_tune_duration)]
     duration: Duration,
-    /// Read the settings from this file, and write the proposals back into it.
+    /// Read the settings from this file, and write the proposals back into it. This can change
+    /// node_timeout, connect_timeout, ttl, max_ttl, clock_drift_factor, clock_drift_floor and quorum.
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
     /// Exit with code 1 if a current setting is unsafe or wasteful.

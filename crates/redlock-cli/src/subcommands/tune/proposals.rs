@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use redlock_console::output::{setting, short};
 use redlock_console::settings::value_of;
-use redlock_quorum::{Persistence, SettingOrigin, Settings};
+use redlock_quorum::{SettingOrigin, Settings};
 
-use super::rules::{self, ROUND_TRIPS_IN_TTL, RestartEffect, Verdict};
+use super::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 use crate::node_report::SurveyedNode;
 
 /// The recommendation for one setting.
@@ -62,12 +62,6 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         short(slowest),
         rules::outliers_among(votes),
     );
-    let forgetful = non_durable_nodes(settings, nodes);
-    let restarts = if forgetful.is_empty() {
-        RestartEffect::AreFree
-    } else {
-        RestartEffect::CostVotes
-    };
     let apart = nodes
         .iter()
         .filter_map(min_rate_difference)
@@ -126,24 +120,12 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     );
     let in_use = settings.max_ttl();
     proposals.add(
-        (
-            "max_ttl",
-            in_use,
-            rules::judge_max_ttl(in_use, ttl, restarts),
+        ("max_ttl", in_use, rules::judge_max_ttl(in_use, ttl)),
+        format!(
+            "must cover the ttl of every lock; up to {}, it also determines the length of a \
+             quarantine",
+            setting(rules::longest_ttl())
         ),
-        match restarts {
-            RestartEffect::AreFree => {
-                "a node that lost its data is excluded from the quorum for slightly longer than \
-                 this"
-                    .to_owned()
-            }
-            RestartEffect::CostVotes => {
-                format!(
-                    "each restart excludes {} from the quorum for slightly longer than this",
-                    forgetful.join(", ")
-                )
-            }
-        },
         |value| format!("a lock with a ttl above {} is refused", setting(value)),
     );
     let in_use = clock_drift_factor(settings);
@@ -224,19 +206,6 @@ pub(super) fn duration_setting(settings: &Settings, name: &str) -> Duration {
 pub(super) fn clock_drift_factor(settings: &Settings) -> f64 {
     let factor = value_of(settings, "clock_drift_factor");
     factor.parse().unwrap_or_default()
-}
-
-/// Returns the nodes that may lose locks in a restart, and are then quarantined.
-fn non_durable_nodes<'a>(settings: &Settings, nodes: &'a [SurveyedNode]) -> Vec<&'a str> {
-    let is_forgetful = |node: &&SurveyedNode| match node.persistence() {
-        Some(Persistence::Weak | Persistence::NotTold) => !settings.quarantine().is_zero(),
-        Some(Persistence::Durable) | None => false,
-    };
-    nodes
-        .iter()
-        .filter(is_forgetful)
-        .map(|node| &*node.name)
-        .collect()
 }
 
 /// Compares the rate of the node's clock with that of the local clock. Returns a lower bound on

@@ -157,25 +157,13 @@ pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duratio
     judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
 }
 
-/// Whether a restart can put a node in quarantine, which lasts slightly longer than `max_ttl`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RestartEffect {
-    AreFree,
-    CostVotes,
-}
-
-/// Judges `max_ttl`. No proposal is below the default, because single locks and commands may ask for
-/// any TTL up to the default.
-pub(super) fn judge_max_ttl(
-    in_use: Duration,
-    ttl: Duration,
-    restarts: RestartEffect,
-) -> Verdict<Duration> {
-    let proposal = ttl.max(default_duration("max_ttl"));
-    match restarts {
-        _ if in_use < ttl => Verdict::Unsafe(proposal),
-        RestartEffect::CostVotes if in_use > proposal => Verdict::Wasteful(proposal),
-        RestartEffect::CostVotes | RestartEffect::AreFree => Verdict::Keep,
+/// Judges `max_ttl`. No value is wasteful, because the library caps the quarantine. No proposal is
+/// below the default, because single locks and commands may ask for any TTL up to the default.
+pub(super) fn judge_max_ttl(in_use: Duration, ttl: Duration) -> Verdict<Duration> {
+    if in_use < ttl {
+        Verdict::Unsafe(ttl.max(default_duration("max_ttl")))
+    } else {
+        Verdict::Keep
     }
 }
 

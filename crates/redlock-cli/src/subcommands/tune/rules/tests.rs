@@ -79,23 +79,21 @@ fn a_single_outlier_does_not_change_the_tail_latency() {
     assert_eq!(tail_latency(&[]), None);
 }
 
-/// The bug: `max_ttl` was lowered to `ttl`, and `redlock run --ttl 20s` was refused.
+/// The bug: `max_ttl` was lowered, and longer locks were refused.
 #[test]
-fn max_ttl_is_lowered_at_most_to_its_default_if_restarts_cause_quarantine() {
+fn max_ttl_rises_with_the_ttl_and_is_never_lowered() {
     let table = [
-        (60, 10, RestartEffect::AreFree, Keep),
-        (60, 10, RestartEffect::CostVotes, Wasteful(20)),
-        (60, 30, RestartEffect::CostVotes, Wasteful(30)),
-        (20, 10, RestartEffect::CostVotes, Keep),
-        (10, 10, RestartEffect::CostVotes, Keep),
-        (10, 15, RestartEffect::AreFree, Unsafe(20)),
+        (300, 10, Keep),
+        (10, 10, Keep),
+        (10, 15, Unsafe(20)),
+        (20, 30, Unsafe(30)),
     ];
     let seconds = Duration::from_secs;
-    for (in_use, ttl, restarts, expected) in table {
+    for (in_use, ttl, expected) in table {
         assert_eq!(
-            judge_max_ttl(seconds(in_use), seconds(ttl), restarts),
+            judge_max_ttl(seconds(in_use), seconds(ttl)),
             expected.map(seconds),
-            "{in_use} {ttl} {restarts:?}"
+            "{in_use} {ttl}"
         );
     }
 }
@@ -177,17 +175,14 @@ fn a_majority_is_proposed_if_the_quorum_needlessly_requires_all_nodes() {
 /// The proposed settings are valid, and a second run proposes the same values.
 #[test]
 fn proposed_settings_are_valid_and_a_second_run_keeps_the_timeouts_and_ttl() {
-    for (vote, restarts) in [1, 90, 700, 5000]
-        .into_iter()
-        .zip([RestartEffect::AreFree, RestartEffect::CostVotes].repeat(2))
-    {
+    for vote in [1, 90, 700, 5000] {
         let (vote, slower) = (ms(vote), ms(vote) * 5 / 4);
         for in_use in [1, 100, 10_000, 3_600_000].map(ms) {
             let node_timeout = super::judge_node_timeout(in_use, vote).proposed_or(in_use);
             let connect_timeout = super::judge_connect_timeout(in_use, vote).proposed_or(in_use);
             let ttl =
                 super::judge_ttl(in_use, shortest_ttl(node_timeout, vote)).proposed_or(in_use);
-            let max_ttl = super::judge_max_ttl(in_use, ttl, restarts).proposed_or(in_use);
+            let max_ttl = super::judge_max_ttl(in_use, ttl).proposed_or(in_use);
             let settings = Redlock::builder()
                 .nodes(["redis://a"])
                 .node_timeout(node_timeout)
