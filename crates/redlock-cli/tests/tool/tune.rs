@@ -78,6 +78,15 @@ fn tune_write_keeps_a_raised_max_ttl() {
     assert_like(&scene.read("redlock.toml"), "max_ttl = \"5m\"\n…");
 }
 
+/// The bugs: a TTL that `config check` warns about was kept without a word, and the outage after a
+/// crash ignored the drift.
+#[test]
+fn the_cost_of_a_ttl_agrees_with_the_library() {
+    let tune = format!("{TUNE} --set=ttl=30s --set=max_ttl=30s");
+    let cost = "…for up to 30.3 s, and a quarantine protects only leases of up to 20s\n…";
+    Scene::new(1).run(&tune).prints(0, cost);
+}
+
 /// The bug: a failed write left the file empty.
 #[test]
 fn a_failed_write_leaves_the_settings_file_unchanged() {

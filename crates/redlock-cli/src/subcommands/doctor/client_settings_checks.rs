@@ -59,7 +59,7 @@ fn clock_rate_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Findi
                     allowed_ppm / 1e4
                 ),
                 "Check whether NTP is slewing the clock of this machine or of the node. To cover \
-                 chrony's maximum slew rate, set clock_drift_factor to 0.09.",
+                 chrony's default slew rate, set clock_drift_factor to 0.09.",
             )
         })
     };
@@ -146,6 +146,11 @@ fn slow_round_trip_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<
     if p99 * ROUND_TRIPS_IN_TTL > ttl
         && let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest)
     {
+        let names = if proposal > settings.max_ttl() {
+            "ttl and max_ttl"
+        } else {
+            "ttl"
+        };
         findings.push(note(
             vec![slowest.name.clone()],
             format!(
@@ -154,7 +159,7 @@ fn slow_round_trip_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<
                 short(p99),
                 setting(ttl)
             ),
-            format!("Set ttl to {}.", setting(proposal)),
+            format!("Set {names} to {}.", setting(proposal)),
         ));
     }
     findings
@@ -229,10 +234,10 @@ fn longer_max_ttl_finding(settings: &Settings, longest: Duration) -> Option<Find
                 setting(longest),
                 setting(ours)
             ),
-            "Locks that are renewed automatically do not need a long TTL. `redlock serve` counts with \
-             its --max-ttl, even while it is idle. The nodes clear their record of a long lease \
-             when it expires. If its holder has died, you can clear the record now with \
-             `redlock nodes forget`.",
+            "Give all clients the same max_ttl. Locks that are renewed automatically do not need a \
+             long TTL. `redlock serve` counts with its --max-ttl, even while it is idle. The nodes \
+             clear their record of a long lease when it expires. If its holder has died, you can \
+             clear the record now with `redlock nodes forget`.",
         )
     })
 }

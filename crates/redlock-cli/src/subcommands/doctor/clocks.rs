@@ -93,9 +93,9 @@ fn outlier_findings(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
 
 fn correction_advice(apart: Duration) -> &'static str {
     if apart <= SLEWABLE_OFFSET_MAX {
-        "Let NTP correct the clock gradually (slewing) instead of stepping it. A \
-         clock_drift_floor above this offset would make a step safe, but would shorten every \
-         lease by the same amount."
+        "Let NTP correct the clock gradually (slewing) instead of stepping it. \
+         clock_drift_factor has to cover the slew rate; see \
+         docs/configuration.md, \"Choose the drift\"."
     } else {
         "Step its clock with `chronyc makestep`, because slewing would take hours. Step only one \
          node at a time: the node is then excluded from the quorum for up to 30 s."

@@ -111,12 +111,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let ttl = proposals.add_timeout(
         ("ttl", in_use, verdict),
         ttl_reason(shortest, of_quorum, verdict),
-        |value| {
-            format!(
-                "a crashed holder blocks other clients for up to {}",
-                setting(value)
-            )
-        },
+        |value| ttl_cost(value, settings),
     );
     let in_use = settings.max_ttl();
     proposals.add(
@@ -136,7 +131,8 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
             rules::judge_clock_drift_factor(in_use, apart),
         ),
         format!(
-            "measured drift: {} %; clocks can drift faster while NTP corrects them",
+            "measured drift: {} %; clocks drift faster while NTP corrects them, and chrony's \
+             default slew rate needs 0.09",
             to_percent(apart)
         ),
         |value| format!("each lease is shorter by {} %", to_percent(value)),
@@ -148,8 +144,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
             in_use,
             rules::judge_clock_drift_floor(in_use, ttl),
         ),
-        "covers the millisecond resolution of Redis; a node whose clock jumps is excluded from \
-         the quorum anyway"
+        "covers the millisecond resolution of Redis; clock jumps are left to the clock guard"
             .to_owned(),
         |value| format!("each lease is shorter by {}", setting(value)),
     );
@@ -164,7 +159,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         ),
         format!(
             "a quorum of {in_use} of {all} nodes tolerates {} down",
-            all - in_use
+            settings.tolerated_failures()
         ),
         |value| format!("a lock waits for the fastest {value} nodes"),
     );
@@ -179,7 +174,7 @@ fn ttl_reason(shortest: Duration, of_quorum: Duration, verdict: Verdict<Duration
             short(of_quorum)
         )
     } else {
-        "to survive the replacement of a stalled connection".to_owned()
+        "to leave time for repeating a renewal".to_owned()
     };
     let need = format!("a lease needs {} {purpose}", short(shortest));
     let longest = rules::longest_ttl();
@@ -197,6 +192,19 @@ fn ttl_reason(shortest: Duration, of_quorum: Duration, verdict: Verdict<Duration
             )
         }
     }
+}
+
+fn ttl_cost(ttl: Duration, settings: &Settings) -> String {
+    let outage = short(settings.outage_after_crash(ttl));
+    let cost = format!("a crashed holder blocks other clients for up to {outage}");
+    let longest = rules::longest_ttl();
+    if ttl <= longest {
+        return cost;
+    }
+    format!(
+        "{cost}, and a quarantine protects only leases of up to {}",
+        setting(longest)
+    )
 }
 
 pub(super) fn duration_setting(settings: &Settings, name: &str) -> Duration {

@@ -47,8 +47,8 @@ pub(crate) const ROUND_TRIPS_IN_TTL: u32 = 100;
 const VOTES_IN_CONNECT_TIMEOUT: u32 = 10;
 /// The time after which TCP retransmits a lost packet of a new connection.
 const TCP_RETRANSMIT_DELAY: Duration = Duration::from_secs(1);
-/// How many node timeouts it takes to recover from a stall: four until the client abandons the
-/// connection, and one for the reply on the next connection.
+/// How many node timeouts a lease should leave for a renewal that gets no reply: four in which the
+/// nodes may merely be slow, and one for the reply to the next renewal.
 const NODE_TIMEOUTS_TO_RECOVER: u32 = 5;
 /// The smallest safe `clock_drift_factor`. Both ntpd and adjtime slew a clock by up to 0.05 %, and
 /// two clocks may be slewed in opposite directions.
@@ -136,9 +136,10 @@ fn round_up(duration: Duration) -> Duration {
         .unwrap_or(duration)
 }
 
-/// Returns the shortest TTL with which a lease survives the replacement of stalled connections.
+/// Returns the shortest recommended TTL. This is a margin, and no limit of the library: a shorter
+/// lease can survive a stalled connection too.
 ///
-/// A renewal starts after a third of the TTL, so recovery from a stall must fit into the other two
+/// A renewal starts after a third of the TTL, so its repetition must fit into the other two
 /// thirds. `of_quorum` is the usual latency of the slowest node in the fastest quorum.
 pub(crate) fn shortest_ttl(node_timeout: Duration, of_quorum: Duration) -> Duration {
     let recovery = node_timeout * NODE_TIMEOUTS_TO_RECOVER + TCP_RETRANSMIT_DELAY;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redlock_console::output::{setting, short};
+use redlock_console::output::setting;
 use redlock_quorum::Settings;
 
 use super::proposals::{clock_drift_factor, duration_setting};
@@ -17,11 +17,11 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     let shortest = rules::shortest_ttl(node_timeout, Duration::ZERO);
     if let Verdict::Unsafe(_) = rules::judge_ttl(ttl, shortest) {
         warnings.push(format!(
-            "ttl: a lease of {} is lost if the connections stall, because with node_timeout = {} \
-             it needs {} to survive a reconnect; raise ttl, or lower node_timeout",
+            "ttl: a lease of {} leaves little time to repeat a renewal with node_timeout = {}, so \
+             a short pause or network outage can end it; raise ttl, or lower node_timeout (see \
+             docs/configuration.md, \"Choose the TTL\")",
             setting(ttl),
             setting(node_timeout),
-            short(shortest),
         ));
     }
     let factor = clock_drift_factor(settings);

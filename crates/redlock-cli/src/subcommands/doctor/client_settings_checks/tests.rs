@@ -69,6 +69,22 @@ fn slow_round_trips_cause_advice_to_raise_node_timeout_and_ttl() {
     assert!(Severity::Problem < Severity::Note);
 }
 
+/// The bug: the advice led to a `ttl` above `max_ttl`, which is invalid.
+#[test]
+fn advice_to_raise_the_ttl_includes_a_lower_max_ttl() {
+    let node = SurveyedNode {
+        measured: Some(Measurements {
+            p99: Duration::from_millis(260),
+            ..Measurements::default()
+        }),
+        ..SurveyedNode::default()
+    };
+    let builder = Redlock::builder().nodes(["redis://a"]);
+    let settings = builder.max_ttl(Duration::from_secs(10)).settings().unwrap();
+    let findings = slow_round_trip_findings(&[node], &settings);
+    assert_eq!(findings[1].advice, "Set ttl and max_ttl to 20s.");
+}
+
 #[test]
 fn an_even_node_count_or_a_single_node_gets_a_note() {
     let judge = |nodes| {

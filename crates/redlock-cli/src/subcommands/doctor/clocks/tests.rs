@@ -16,7 +16,8 @@ fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
             &[
                 "c: its clock is 1.5 s behind this machine's and the other nodes'; stepping it \
                  would make locks expire early or late by that much, which exceeds the drift \
-                 allowance of 102 ms. Let NTP correct",
+                 allowance of 102 ms. Let NTP correct the clock gradually (slewing) instead of stepping \
+                 it. clock_drift_factor has to cover the slew rate",
             ],
         ),
         (
