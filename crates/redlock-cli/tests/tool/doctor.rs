@@ -134,6 +134,18 @@ fn dead_and_hung_nodes_are_reported_with_the_remaining_fault_tolerance() {
     assert_eq!(text.matches("Start the server").count(), 1, "{text}");
 }
 
+/// The bug: with three of five nodes voting, the advice was the procedure "Most nodes are lost".
+#[test]
+fn a_raised_quorum_is_named_as_the_cause_of_an_outage() {
+    let scene = Scene::new(5);
+    scene.kill(&[0, 1]);
+    let text = examine(&scene, "--set=quorum=4", 69, &json!({}));
+    assert_like(
+        &text,
+        "…3 of 5 nodes vote, and the quorum is 4; …because `quorum` is set above a majority…",
+    );
+}
+
 #[test]
 fn a_node_that_may_evict_locks_is_a_problem_even_if_eviction_is_allowed() {
     let scene = Scene::new(5);

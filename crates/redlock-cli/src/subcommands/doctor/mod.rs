@@ -4,6 +4,7 @@ mod client_limit;
 pub(crate) mod client_settings_checks;
 mod clocks;
 mod findings;
+mod outage;
 mod prometheus;
 mod report;
 
@@ -16,6 +17,7 @@ use redlock_quorum::{LockError, Settings};
 use serde_json::Value;
 
 use findings::{Finding, Severity};
+use outage::Outage;
 
 use crate::node_list_format::{CopiedNodes, PossiblyMovedNodes};
 use crate::node_report::{self, SurveyedNode, form_quorum};
@@ -98,6 +100,8 @@ struct QuorumStatus {
     voting: usize,
     /// Whether the voting nodes form a quorum.
     is_met: bool,
+    /// Why they form none, if the closing summary can say more than the findings.
+    outage: Option<Outage>,
     /// How many more nodes may fail.
     spare: usize,
     /// The reason why this host cannot acquire locks although the nodes vote, if there is one.
@@ -175,6 +179,7 @@ async fn run_health_check(settings: &Settings, sample: Duration) -> Diagnosis {
         has_two_lists: settings.changes_nodes(),
         voting,
         is_met: form_quorum(&nodes, settings, SurveyedNode::is_voting),
+        outage: Outage::of(&nodes, settings),
         spare: settings.tolerated_failures().saturating_sub(lost),
         obstacle: match skew {
             Some(_) => Some(LockObstacle::Clock),

@@ -8,6 +8,7 @@ use redlock_quorum::NodeFacts;
 use serde_json::{Value, json};
 
 use super::findings::{Finding, Severity};
+use super::outage::Outage;
 use super::{Health, LockObstacle, QuorumStatus};
 use crate::node_report::{Measurements, SurveyedNode, VotingState, format_clock_rate};
 
@@ -77,6 +78,7 @@ fn closing_summary(nodes: &[SurveyedNode], quorum: QuorumStatus) -> String {
         has_two_lists,
         voting,
         is_met,
+        outage,
         spare,
         obstacle,
     } = quorum;
@@ -98,24 +100,12 @@ fn closing_summary(nodes: &[SurveyedNode], quorum: QuorumStatus) -> String {
         (true, None) | (false, _) => {}
     }
     match spare {
-        _ if !is_met => match time_until_quorum(nodes, needed.saturating_sub(voting).max(1)) {
-            // The text says "this host", because other hosts may reach more nodes or have other
-            // settings.
-            Some(left) => format!(
-                "{vote}; this host cannot acquire locks for another {}",
-                short(left)
-            ),
-            None if nodes
-                .iter()
-                .any(|node| node.state() == VotingState::Unreachable) =>
-            {
-                format!(
-                    "{vote}; this host cannot acquire locks. If the unreachable nodes are \
-                     permanently lost, see docs/operations.md, \"Most nodes are lost\""
-                )
-            }
-            None => format!("{vote}; this host cannot acquire locks"),
-        },
+        // The text says "this host", because other hosts may reach more nodes or have other
+        // settings.
+        _ if !is_met => format!(
+            "{vote}; this host cannot acquire locks{}",
+            outage.map(describe_outage).unwrap_or_default()
+        ),
         _ if nodes
             .iter()
             .filter_map(|node| node.facts.as_ref())
@@ -129,21 +119,17 @@ fn closing_summary(nodes: &[SurveyedNode], quorum: QuorumStatus) -> String {
     }
 }
 
-/// Returns the time until `missing` nodes have left quarantine, or `None` if fewer nodes than that
-/// are quarantined.
-fn time_until_quorum(nodes: &[SurveyedNode], missing: usize) -> Option<Duration> {
-    let mut left: Vec<_> = nodes
-        .iter()
-        .filter_map(|node| match node.state() {
-            VotingState::Quarantined(left) => Some(left),
-            VotingState::Votes
-            | VotingState::Refused
-            | VotingState::Late
-            | VotingState::Unreachable => None,
-        })
-        .collect();
-    left.sort_unstable();
-    left.get(missing - 1).copied()
+/// Continues the sentence "this host cannot acquire locks".
+fn describe_outage(outage: Outage) -> String {
+    match outage {
+        Outage::Quarantine(left) => format!(" for another {}", short(left)),
+        Outage::RaisedQuorum => ", because `quorum` is set above a majority. Repair the other \
+             nodes, or lower the quorum; see docs/configuration.md, \"Choose the quorum\""
+            .to_owned(),
+        Outage::UnreachableNodes => ". If the unreachable nodes are permanently lost, see \
+             docs/operations.md, \"Most nodes are lost\""
+            .to_owned(),
+    }
 }
 
 fn node_row(node: &SurveyedNode) -> Vec<(String, Tone)> {

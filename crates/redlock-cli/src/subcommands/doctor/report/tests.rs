@@ -11,6 +11,7 @@ fn summary_of_a_membership_change_says_that_both_node_lists_need_a_quorum() {
         has_two_lists: true,
         voting: 3,
         is_met: false,
+        outage: None,
         spare: 0,
         obstacle: None,
     };
