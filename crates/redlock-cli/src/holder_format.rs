@@ -1,8 +1,8 @@
 //! Descriptions of the holders of a lock or semaphore, shared by `inspect`, `list`, `break` and
 //! `run`.
 
-use redlock_console::Exit;
 use redlock_console::output::{Medium, Tone, millis, plain, short};
+use redlock_console::{Exit, quote};
 use redlock_quorum::{
     Holder, Inspection, KeyContent, LockState, NodeInspection, Redlock, SettingsError, Waiter,
     WorkEnd,
@@ -206,28 +206,68 @@ pub(crate) fn describe_lock_state(lock: &Inspection) -> String {
         );
     }
     let all = lock.nodes().len();
-    let has_key = |node: &&NodeInspection| matches!(node.content(), Some(KeyContent::Lock(_)));
-    match lock.nodes().filter(has_key).count() {
-        0 => format!(
+    let keys: Vec<_> = exclusive_keys(lock).map(|(_, owner)| owner).collect();
+    let count = keys.len();
+    match &keys[..] {
+        [] => format!(
             "nobody holds {key:?}: {} of {all} nodes report it as free, and the quorum is {}",
             all - describe_node_failures(lock).count(),
             lock.quorum()
         ),
-        some => format!(
-            "nobody holds {key:?}: its key is on only {some} of {all} nodes, which is not a \
-             quorum. The key belongs to a running or failed attempt, and will expire"
+        [first, others @ ..] if others.iter().all(|other| other.is_still(first)) => format!(
+            "nobody holds {key:?}: its key is on only {count} of {all} nodes, which is not a \
+             quorum. The key belongs to a running attempt, or is left over"
+        ),
+        [_, ..] => format!(
+            "nobody holds {key:?}: its keys on {count} of {all} nodes belong to different \
+             acquisitions, none of which has a quorum"
         ),
     }
+}
+
+/// Names the keys that keep a lock without a known holder from being acquired, and the remedy.
+/// Returns `None` unless the other nodes are too few for a quorum, and removing the keys would help.
+pub(crate) fn describe_blocking_keys(lock: &Inspection) -> Option<String> {
+    let keys = exclusive_keys(lock).map(|(node, holder)| {
+        let left = format_remaining_time(&holder);
+        format!("{} ({holder}, {left})", node.name())
+    });
+    let keys: Vec<_> = keys.collect();
+    let contents = lock.nodes().filter_map(NodeInspection::content);
+    let free = contents.filter(|one| *one == KeyContent::Nothing).count();
+    let is_blocked = free < lock.quorum() && lock.quorum() <= free + keys.len();
+    (is_blocked && !is_held(lock)).then(|| {
+        format!(
+            "keys on {} block the lock until they expire. If no client is using them, they are \
+             left over, and `redlock break {}` removes them",
+            keys.join(", "),
+            quote(lock.resource())
+        )
+    })
+}
+
+/// Returns the nodes that have the key of an exclusive lock, each with the key's owner.
+fn exclusive_keys(lock: &Inspection) -> impl Iterator<Item = (&NodeInspection, Holder)> {
+    lock.nodes().filter_map(|node| match node.content()? {
+        KeyContent::Lock(holder) => Some((node, holder)),
+        KeyContent::Nothing | KeyContent::Readers(_) | KeyContent::Other | _ => None,
+    })
 }
 
 /// Explains why the state of the lock is unknown.
 pub(crate) fn explain_unknown_state(lock: &Inspection) -> String {
     let all = lock.nodes().len();
     let answered = all - describe_node_failures(lock).count();
-    if answered < all {
+    if answered < lock.quorum() {
         return format!(
             "{answered} of {all} nodes usable, {} needed for a quorum",
             lock.quorum()
+        );
+    }
+    if answered < all {
+        return format!(
+            "{answered} of {all} nodes usable, and their replies neither show a holder nor rule \
+             one out"
         );
     }
     "some nodes are excluded from the quorum and may have lost locks, or other clients use \

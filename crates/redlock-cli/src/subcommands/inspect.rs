@@ -107,6 +107,9 @@ impl View for InspectView {
         // All slots were queried together, so the first slot's node failures stand for all of them.
         text += &holder_format::failure_lines(slots.first().unwrap_or(lock), medium);
         let _ = writeln!(text, "{}", medium.fill("", &summary));
+        if let Some(keys) = holder_format::describe_blocking_keys(lock) {
+            let _ = writeln!(text, "{}", medium.fill("", &keys));
+        }
         if let LockState::Held(holder) = lock.state()
             && let Some(held) = holder.held()
         {

@@ -59,6 +59,32 @@ fn inspect_exits_with_0_if_held_1_if_free_and_69_if_unknown() {
     scene.run("inspect k").prints(69, "…a key that is no lock…");
 }
 
+/// The bugs: two nodes had keys of two ended locks, and `inspect` said that 2 of 3 are no quorum. It
+/// said the same of two usable nodes, one of which had such a key.
+#[test]
+fn inspect_names_leftover_keys_that_block_a_lock_and_the_remedy() {
+    let scene = Scene::new(3);
+    scene.hold("k", &[0]);
+    let ended = scene.run("inspect k");
+    assert!(!ended.ends(1).stdout.contains("break"), "{ended:?}");
+    scene.redis(1, "SET k earlier PX 600000");
+    let [first, second] = [0, 1].map(|node| scene.name(node));
+    let keys = format!("keys on {first} (another, …), {second} (earlier, …) block the lock");
+    let remedy = "…left over, and `redlock break k` removes them\n";
+    let summary = "…on 2 of 3 nodes belong to different acquisitions…";
+    let ended = scene.run("inspect k");
+    ended.prints(1, &format!("{summary}\n{keys}{remedy}"));
+    scene.run("break --yes k").ends(0);
+    let ended = scene.run("inspect k");
+    ended.prints(1, "…3 of 3 nodes report it as free, and the quorum is 2\n");
+
+    scene.hold("k", &[0]);
+    scene.kill(&[2]);
+    let summary = "…2 of 3 nodes usable, and their replies neither show a holder…";
+    let ended = scene.run("inspect k");
+    ended.prints(69, &format!("{summary}\nkeys on {first} ({remedy}"));
+}
+
 #[test]
 fn break_removes_the_lock_and_its_holder_sees_the_loss() {
     let scene = Scene::new(5);
