@@ -181,11 +181,10 @@ pub(crate) struct FinishedRelease {
 /// The callbacks through which a connection's driver reaches the client. The driver holds no lock
 /// when it calls them.
 pub(super) trait DriverCallbacks: Send + Sync + 'static {
-    /// Called before commands are written. Returns the current time.
-    fn handle_write(&self) -> Moment;
+    fn now(&self) -> Moment;
 
-    /// Called after bytes were read. Returns the current time.
-    fn handle_read(&self) -> Moment;
+    /// Called with the time of a write, and the time at which its first reply was read.
+    fn handle_round_trip(&self, sent: Moment, received: Moment);
 
     /// Called once for each reading of the node's clock, before the calls that requested it
     /// complete.
@@ -207,6 +206,14 @@ pub(crate) struct LockBatching {
     replies: Vec<Value>,
     /// The time of the last read.
     received: Moment,
+    timed_write: Option<TimedWrite>,
+}
+
+/// The write whose round trip is being measured. A connection times one write at a time.
+struct TimedWrite {
+    sent: Moment,
+    /// The number of outstanding replies to earlier writes.
+    replies_ahead: usize,
 }
 
 impl LockBatching {
@@ -216,6 +223,20 @@ impl LockBatching {
             batcher: Batcher::new(),
             replies: Vec::new(),
             received: Moment::default(),
+            timed_write: None,
+        }
+    }
+
+    /// Reports a round trip if the last read has brought a reply to the timed write.
+    fn measure_round_trip(&mut self) {
+        let Some(timed) = &mut self.timed_write else {
+            return;
+        };
+        if let Some(ahead) = timed.replies_ahead.checked_sub(self.replies.len()) {
+            timed.replies_ahead = ahead;
+        } else {
+            self.client.handle_round_trip(timed.sent, self.received);
+            self.timed_write = None;
         }
     }
 }
@@ -272,7 +293,11 @@ impl Batching for LockBatching {
     }
 
     fn encode(&mut self, calls: impl Iterator<Item = (usize, EncodedCall)>) {
-        let sent = self.client.handle_write();
+        let sent = self.client.now();
+        self.timed_write.get_or_insert(TimedWrite {
+            sent,
+            replies_ahead: self.batcher.awaited_count(),
+        });
         self.batcher
             .encode(calls, sent, || self.client.step_along());
     }
@@ -282,7 +307,7 @@ impl Batching for LockBatching {
     }
 
     fn decode(&mut self, buffer: &mut ReadBuffer) -> RedisResult<()> {
-        self.received = self.client.handle_read();
+        self.received = self.client.now();
         loop {
             if let Some(reply) = self.batcher.decode_evidence(self.replies.len(), buffer) {
                 self.replies.push(reply);
@@ -305,6 +330,7 @@ impl Batching for LockBatching {
             }
         }
         self.batcher.check_reply_shapes(&self.replies)?;
+        self.measure_round_trip();
         // Report clock readings now, so that a clock jump is known before the grant that has
         // revealed it is delivered.
         for reading in self.batcher.clock_readings(&self.replies, self.received) {

@@ -14,18 +14,17 @@ const SMOOTHING: u64 = 8;
 /// node look slow for a long time.
 const STALE_AFTER: Duration = Duration::from_millis(250);
 
-/// The mean round trip of one node, over all its successive connections. A sample lasts from a
-/// write to the next read. It counts even if no caller awaits the reply: measuring only the replies
-/// that decide attempts would leave out the slowest node.
+/// The round trip of one node. A sample lasts from a write to the first reply to that write. It
+/// counts even if no caller awaits the reply: measuring only the replies that decide attempts would
+/// leave out the slowest node.
 #[derive(Default)]
 pub(crate) struct RoundTripEstimate {
-    /// When the oldest unanswered bytes were written, in nanoseconds of our clock; 0 if no reply is
-    /// outstanding.
-    sent_at: AtomicU64,
-    /// The value of `sent_at` for the previous sample.
+    /// When the previous sample began, in nanoseconds of our clock.
     previous_sent_at: AtomicU64,
-    /// The mean in nanoseconds; 0 before the first sample.
+    /// The mean over all successive connections, in nanoseconds; 0 before the first sample.
     mean: AtomicU64,
+    /// The shortest sample since a connection was lost, in nanoseconds; 0 if there is none.
+    shortest: AtomicU64,
 }
 
 impl RoundTripEstimate {
@@ -34,31 +33,29 @@ impl RoundTripEstimate {
         Duration::from_nanos(self.mean.load(Ordering::Relaxed))
     }
 
-    /// Starts a sample when bytes are about to be written, unless one is already running.
-    pub(super) fn start_sample(&self, now: Moment) {
-        if self.sent_at.load(Ordering::Relaxed) == 0 {
-            self.sent_at.store(now.as_nanos(), Ordering::Relaxed);
-        }
+    /// The shortest round trip; zero before a connection's first reply. Unlike the mean, it does
+    /// not grow with the load on the client or the node.
+    pub(super) fn shortest(&self) -> Duration {
+        Duration::from_nanos(self.shortest.load(Ordering::Relaxed))
     }
 
-    /// Ends the running sample when bytes are read, and returns it. `None` if none was running.
-    pub(super) fn finish_sample(&self, now: Moment) -> Option<Duration> {
-        let sent_at = self.sent_at.load(Ordering::Relaxed);
-        if sent_at == 0 {
-            return None;
-        }
-        self.discard_sample();
-        let sample = now.as_nanos().saturating_sub(sent_at);
+    pub(super) fn add_sample(&self, sent: Moment, received: Moment) {
+        let sent_at = sent.as_nanos();
+        let sample = received.as_nanos().saturating_sub(sent_at).max(1);
         let previous_sent_at = self.previous_sent_at.swap(sent_at, Ordering::Relaxed);
         let gap = Duration::from_nanos(sent_at.saturating_sub(previous_sent_at));
         let mean = next_mean(self.mean.load(Ordering::Relaxed), sample, gap);
-        self.mean.store(mean.max(1), Ordering::Relaxed);
-        Some(Duration::from_nanos(sample))
+        self.mean.store(mean, Ordering::Relaxed);
+        let shortest = self.shortest.load(Ordering::Relaxed);
+        if shortest == 0 || sample < shortest {
+            self.shortest.store(sample, Ordering::Relaxed);
+        }
     }
 
-    /// Discards the running sample, for example because its connection was lost.
+    /// Discards the shortest sample when a connection is lost. The next connection may lead to a
+    /// more distant server.
     pub(super) fn discard_sample(&self) {
-        self.sent_at.store(0, Ordering::Relaxed);
+        self.shortest.store(0, Ordering::Relaxed);
     }
 }
 

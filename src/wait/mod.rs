@@ -123,22 +123,7 @@ impl Queues {
     }
 
     fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
-        let mut live = NodeSet::EMPTY;
-        let mut health = QueueNodeHealth::All;
-        for id in self.nodes.node_ids() {
-            let node = self.nodes.node(id);
-            let subscription = node.with_link(Link::subscription);
-            if subscription.is_some() {
-                live.insert(id);
-            }
-            // Other clients avoid slow nodes when they choose where to wait. If every round trip is
-            // well below `LATE_MARGIN`, assume that they avoid none, so that fewer nodes need to
-            // send a notification.
-            let is_near = node.mean_round_trip() <= LATE_MARGIN / 2;
-            if !(is_near && subscription == Some(Subscription::Active) && self.is_responsive(id)) {
-                health = QueueNodeHealth::Partial;
-            }
-        }
+        let (live, health) = self.check_nodes();
         let hash = rendezvous_hash(resource.key());
         // While the node list is being changed, clients may be waiting on nodes of the old or the
         // new list, so notify on both.
@@ -151,6 +136,36 @@ impl Queues {
             }
         });
         nodes
+    }
+
+    /// Returns the live nodes, and whether other clients are likely to use all of them as queue
+    /// nodes.
+    ///
+    /// A client avoids a node that is [`LATE_MARGIN`] slower than its quorum. Assume that no client
+    /// does if all nodes are near us, and about equally fast. Load lengthens all round trips, so
+    /// nearness goes by the shortest ones. Otherwise a saturated client would add to the load, by
+    /// making more nodes notify.
+    fn check_nodes(&self) -> (NodeSet, QueueNodeHealth) {
+        let margin = LATE_MARGIN / 2;
+        let mut live = NodeSet::EMPTY;
+        let mut health = QueueNodeHealth::All;
+        let mut slowest = Duration::ZERO;
+        for id in self.nodes.node_ids() {
+            let node = self.nodes.node(id);
+            let subscription = node.with_link(Link::subscription);
+            if subscription.is_some() {
+                live.insert(id);
+            }
+            let is_near = node.shortest_round_trip() <= margin;
+            if !is_near || subscription != Some(Subscription::Active) || self.is_avoided(id) {
+                health = QueueNodeHealth::Partial;
+            }
+            slowest = slowest.max(node.mean_round_trip());
+        }
+        if self.lags_quorum(slowest, margin) {
+            health = QueueNodeHealth::Partial;
+        }
+        (live, health)
     }
 
     /// Wakes the next waiters once a lock's release commands have been queued. For the keys in
@@ -208,24 +223,34 @@ impl Queues {
     /// recently, and it is not much slower than a quorum. A slow queue node would delay every
     /// change of holder.
     fn is_responsive(&self, node: NodeId) -> bool {
+        let round_trip = self.nodes.node(node).mean_round_trip();
+        !self.is_avoided(node) && !self.lags_quorum(round_trip, LATE_MARGIN)
+    }
+
+    fn is_avoided(&self, node: NodeId) -> bool {
         let avoided_until = self.avoided_until[node.0].load(Ordering::Relaxed);
         // Zero is the common case, and avoids reading the clock.
-        if avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until) {
-            return false;
-        }
-        let round_trip = self.nodes.node(node).mean_round_trip();
-        // Usually no node is late, and the first test avoids computing the quorum's round trip.
-        round_trip <= LATE_MARGIN || round_trip <= self.late_threshold()
+        avoided_until != 0 && self.nodes.now() < Moment::from_nanos(avoided_until)
+    }
+
+    /// Whether `round_trip` exceeds that of a quorum by more than `margin`.
+    fn lags_quorum(&self, round_trip: Duration, margin: Duration) -> bool {
+        // Usually no node is slow, and the first test avoids computing the quorum's round trip.
+        round_trip > margin && round_trip > self.quorum_round_trip() + margin
     }
 
     /// Returns the time after which a reply is late: the round trip of a quorum, plus
     /// [`LATE_MARGIN`].
     pub(crate) fn late_threshold(&self) -> Duration {
+        self.quorum_round_trip() + LATE_MARGIN
+    }
+
+    fn quorum_round_trip(&self) -> Duration {
         let nodes = self.nodes.settings.quorum;
         let of_quorum = nodes.highest_reached_by_quorum(|node| {
             Some(Reverse(self.nodes.node(node).mean_round_trip()))
         });
-        of_quorum.unwrap_or_default().0 + LATE_MARGIN
+        of_quorum.unwrap_or_default().0
     }
 
     /// Stops using `node` as a queue node for a while, because a registration on it failed or timed

@@ -7,8 +7,7 @@ fn the_round_trip_mean_rises_gradually_and_resets_on_a_fast_reply_after_a_stall(
     let estimate = RoundTripEstimate::default();
     let ask = |at: u64, took: u64| {
         let at = Moment::from_nanos(at * 1_000_000);
-        estimate.start_sample(at);
-        estimate.finish_sample(at + Duration::from_millis(took));
+        estimate.add_sample(at, at + Duration::from_millis(took));
         estimate.mean().as_millis()
     };
     assert_eq!(ask(1, 8), 8);
@@ -19,16 +18,13 @@ fn the_round_trip_mean_rises_gradually_and_resets_on_a_fast_reply_after_a_stall(
 }
 
 #[test]
-fn a_sample_lasts_from_the_first_write_to_the_next_read_of_one_connection() {
+fn the_shortest_round_trip_lasts_as_long_as_its_connection() {
     let estimate = RoundTripEstimate::default();
-    let at = Moment::from_nanos;
-    estimate.start_sample(at(10));
-    estimate.start_sample(at(20));
-    let sample = Duration::from_nanos(30);
-    assert_eq!(estimate.finish_sample(at(40)), Some(sample));
-    assert_eq!(estimate.finish_sample(at(50)), None);
-    estimate.start_sample(at(60));
+    let shortest_after = |took: u64| {
+        estimate.add_sample(Moment::from_nanos(0), Moment::from_nanos(took));
+        estimate.shortest().as_nanos()
+    };
+    assert_eq!([30, 20, 90].map(shortest_after), [30, 20, 20]);
     estimate.discard_sample();
-    assert_eq!(estimate.finish_sample(at(1000)), None);
-    assert_eq!(estimate.mean(), sample);
+    assert_eq!(shortest_after(70), 70);
 }
