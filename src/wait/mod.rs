@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use crate::error::LockError;
 use crate::group::NodeGroup;
-use crate::node::{Link, Listener, leave_queue, notify_behind, notify_next, set_intent};
+use crate::node::{Link, Listener, leave_queue, notify_behind, notify_next, register, set_intent};
 use crate::protocol::{
     NODES_MAX, NodeSet, QueueMessage, QueueNodeHealth, RoundReport, WaitQueues, nodes_to_notify,
     rendezvous_hash,
 };
 use crate::types::sync::{AtomicU64, Mutex, Notify};
 use crate::types::{
-    AccessMode, Claim, KeySet, Moment, NodeId, Resource, Subscription, Token, parse_slot_key,
+    AccessMode, Claim, KeySet, Moment, NodeId, NotifyTarget, Resource, Subscription, Ticket, Token,
+    parse_slot_key,
 };
 
 pub(crate) use waiter::Waiter;
@@ -78,6 +79,9 @@ impl Queues {
         let all = settings.quorum.all_nodes();
         let grace = settings.node_timeout();
         let (nodes, command) = match message {
+            QueueMessage::JoinOthers(queue_node, ticket) => {
+                return self.join_other_queues(resource, queue_node, &ticket);
+            }
             QueueMessage::Leave(node, for_whom) => (
                 [node].into_iter().collect(),
                 leave_queue(resource, for_whom, channel, grace),
@@ -107,6 +111,28 @@ impl Queues {
         };
         for node in nodes.iter() {
             self.nodes.node(node).send_and_forget(command.clone());
+        }
+    }
+
+    /// Registers on each node that can notify us, except `queue_node`, and ignores the replies.
+    /// The call renews a queue's TTL, so it must remove dead clients as any poll does.
+    fn join_other_queues(&self, resource: &Resource, queue_node: NodeId, ticket: &Ticket) {
+        let command = register(
+            resource,
+            AccessMode::Exclusive,
+            &self.nodes.notifications.channel,
+            Subscription::Active,
+            Some(ticket),
+            NotifyTarget::Nobody,
+            self.nodes.settings.node_timeout(),
+        );
+        for id in self.nodes.node_ids().filter(|id| *id != queue_node) {
+            let node = self.nodes.node(id);
+            if let Ok(link) = node.link()
+                && link.subscription() == Subscription::Active
+            {
+                node.detach_reply(link.mux.send(command.clone()));
+            }
         }
     }
 

@@ -149,7 +149,9 @@ impl<'a> Waiter<'a> {
         let Some((node, link)) = queues.queue_node(resource) else {
             return RegisterOutcome::NoNode;
         };
-        if !queues.update(|local| self.wait.begin_registration(local, node, link.epoch)) {
+        let (_, health) = queues.check_nodes();
+        let epoch = link.epoch;
+        if !queues.update(|local| self.wait.begin_registration(local, node, epoch, health)) {
             return RegisterOutcome::TimedOut;
         }
         if is_first {

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::queue_node::QueueNodeHealth;
 use crate::types::{Moment, NotifyTarget, QueueReply, Ticket};
 use crate::{POLL_INTERVAL, RetryDecision, RetryPolicy};
 
@@ -84,6 +85,8 @@ pub(super) struct HeadState {
     rank_since: Moment,
     /// Whether a "first in line" notification has arrived from the queue node since our last poll.
     is_told_first: bool,
+    /// If an attempt was denied since our last registration began, what had prompted it.
+    denied: Option<WakeReason>,
 }
 
 impl HeadState {
@@ -105,6 +108,7 @@ impl HeadState {
             rank: None,
             rank_since: Moment::default(),
             is_told_first: false,
+            denied: None,
         }
     }
 
@@ -126,6 +130,24 @@ impl HeadState {
 
     pub(super) fn ticket(&self) -> Option<&Ticket> {
         self.ticket.as_ref()
+    }
+
+    /// Returns the ticket with which the head joins the queues on the other nodes too, at most once
+    /// for each denied attempt. Clients may have chosen different queue nodes, and the faster queue
+    /// would then keep a busy lock for ever.
+    ///
+    /// A denied turn is a sign of a second queue. The periodic attempt of the first client in line
+    /// is also denied when the lock is merely held for long. That denial counts only if some node
+    /// is unusable, because we may then be waiting on a node where no release notifies.
+    pub(super) fn take_ticket_for_other_queues(
+        &mut self,
+        health: QueueNodeHealth,
+    ) -> Option<Ticket> {
+        let joins = match self.denied.take()? {
+            WakeReason::QueueNode | WakeReason::Release => true,
+            WakeReason::Nobody => health == QueueNodeHealth::Partial,
+        };
+        self.ticket.clone().filter(|_| joins)
     }
 
     /// Regains an earlier place in the queue node's line by adopting its `ticket`. Does nothing if
@@ -178,6 +200,7 @@ impl HeadState {
     /// Handles an attempt that failed because others hold the lock. The head registers next.
     pub(super) fn handle_contended(&mut self) {
         self.failures = self.failures.saturating_add(1);
+        self.denied = Some(self.wake_reason);
         let notifies = if self.is_prompted_attempt() {
             NotifyTarget::Nobody
         } else {

@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 
 use super::head::HeadState;
 use super::polling::RANK_MAX;
-use crate::types::{Claim, Epoch, LockValue, Moment, NodeId, NotifyTarget};
+use super::queues::QueueMessage;
+use crate::types::{AccessMode, Claim, Epoch, LockValue, Moment, NodeId, NotifyTarget};
 
 /// How many further waiters attempt after one has found a free semaphore permit. If more permits
 /// are free, they are found within a few round trips.
@@ -37,6 +38,8 @@ pub(super) struct WaitQueue<W, E> {
     /// registration may remain until no local waiter is left, or the client registers on another
     /// node.
     pub(super) queue_node: Option<(NodeId, Epoch)>,
+    /// Whether this client has also joined the queues on the other nodes.
+    pub(super) is_in_all_queues: bool,
     /// The claim and the error of the last failed attempt.
     pub(super) last_failure: Option<(Claim, E)>,
     /// Whether other clients may wait for this one: a waiter has registered, has used a turn, or
@@ -120,6 +123,7 @@ impl<W: Clone, E> WaitQueue<W, E> {
             waiters: BTreeMap::new(),
             head_state: HeadState::new(is_wanted),
             queue_node: None,
+            is_in_all_queues: false,
             last_failure: None,
             may_delay_others: false,
             is_held_back: false,
@@ -370,6 +374,16 @@ impl<W: Clone, E> WaitQueue<W, E> {
             .keys()
             .next()
             .is_some_and(|head| *head < self.turn_until)
+    }
+
+    /// Ends this client's registrations. Returns the message for the nodes; `None` if the client is
+    /// not registered.
+    pub(super) fn deregister(&mut self, for_whom: AccessMode) -> Option<QueueMessage> {
+        let (node, _) = self.queue_node.take()?;
+        if std::mem::take(&mut self.is_in_all_queues) {
+            return Some(QueueMessage::LeaveAll);
+        }
+        Some(QueueMessage::Leave(node, for_whom))
     }
 
     /// Records that this client is first on the queue node.

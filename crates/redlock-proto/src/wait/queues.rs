@@ -39,11 +39,13 @@ pub struct WaitQueues<W, E> {
 /// A fire-and-forget message to nodes about a lock's queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueMessage {
+    /// Join the queues on all nodes but this one, at the place of this ticket.
+    JoinOthers(NodeId, Ticket),
     /// Leave the queue on this node. The node notifies its next waiter if the lock is free.
     Leave(NodeId, AccessMode),
-    /// Leave the queue on all nodes, because no local waiter remains. The nodes then notify their
-    /// next waiters, in case we used up a notification or abandoned an attempt. They also notify
-    /// readers, which our last waiter may have kept out.
+    /// Leave the queue on all nodes, because we have joined them all, or the last local waiter has
+    /// given up. The nodes then notify their next waiters, in case we used up a notification or
+    /// abandoned an attempt. They also notify readers, which our last waiter may have kept out.
     LeaveAll,
     /// Notify the next waiter if the lock is free.
     NotifyNext(AccessMode),
@@ -322,15 +324,18 @@ impl<W: Clone, E> WaitQueues<W, E> {
         queue.is_held_back = false;
         let after = queue.handle_acquired(number);
         self.woken.extend(queue.admit_sharing_waiters(followers));
-        let left = match after {
+        let for_whom = AccessMode::for_claim(claim);
+        let leave = match after {
             AfterLeaving::SameHead => None,
             // The client normally stays registered on the queue node, for the next head. If a
             // reader has acquired, leave that node's queue instead, so that readers in other
-            // processes need not wait behind this client.
+            // processes need not wait behind this client. Also leave if we are in all queues,
+            // because the other nodes would keep our old ticket.
             AfterLeaving::NewHead(head) => {
                 self.woken.push(head);
                 self.woken.extend(queue.handle_head_woken());
-                queue.queue_node.take_if(|_| claim.is_shared())
+                let leaves = claim.is_shared() || queue.is_in_all_queues;
+                leaves.then(|| queue.deregister(for_whom)).flatten()
             }
             // Leave the queue node explicitly, because our later release may not remove us. A
             // release removes only a client that was notified, and only on a node that has the
@@ -339,13 +344,10 @@ impl<W: Clone, E> WaitQueues<W, E> {
             AfterLeaving::Empty => self
                 .queues
                 .remove(resource)
-                .and_then(|queue| queue.queue_node),
+                .and_then(|mut queue| queue.deregister(for_whom)),
         };
-        if let Some((node, _)) = left {
-            self.push_message(
-                resource,
-                QueueMessage::Leave(node, AccessMode::for_claim(claim)),
-            );
+        if let Some(message) = leave {
+            self.push_message(resource, message);
         }
     }
 }

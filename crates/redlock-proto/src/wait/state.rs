@@ -17,6 +17,7 @@
 //! | ... and the head was woken, but its future was not polled within a node timeout | removes the head, which rejoins at the end when it is polled | |
 //! | ... and it is its turn for a read lock or a semaphore, or no caller waits for that semaphore | attempts once, concurrently with the head | |
 //! | is the head, and other clients want the lock or an attempt was denied | registers on the queue node | |
+//! | ... and the denial suggests that other clients queue on another node | also joins the queues on the other nodes | `head.rs` |
 //! | is the head, and the queue node reports other clients ahead | sleeps, then polls | `polling.rs`, `head.rs` |
 //! | is the head, and is notified, gets a hand-over, or knows of no other client | attempts | |
 //! | ... but the free slot is beyond its number of permits | passes the slot on, and registers again | |
@@ -32,6 +33,7 @@ use super::head::HeadAction;
 use super::limiter::Admission;
 use super::polling::poll_interval;
 use super::queue::{HeadProgress, Sharing};
+use super::queue_node::QueueNodeHealth;
 use super::queues::{QueueMessage, WaitQueues};
 use crate::types::{
     AccessMode, Claim, Epoch, KeySet, LockValue, Moment, NodeId, NotifyTarget, QueueReply,
@@ -598,15 +600,20 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
     /// Records that we are about to register on `node`, over connection `epoch`, and leaves the
     /// previous queue node if it differs. Returns `false` if the client has shut down. The
     /// registration must not be sent then, because nothing would remove it from the node's queue.
+    ///
+    /// After a denied attempt, the head may also join the queues on the other nodes.
     pub fn begin_registration(
         &self,
         queues: &mut WaitQueues<W, E>,
         node: NodeId,
         epoch: Epoch,
+        health: QueueNodeHealth,
     ) -> bool {
         let Some(queue) = queues.queue_mut(self.awaited_resource()) else {
             return false;
         };
+        let joins_with = queue.head_state.take_ticket_for_other_queues(health);
+        queue.is_in_all_queues |= joins_with.is_some();
         if let Some((before, _)) = queue.queue_node.replace((node, epoch))
             && before != node
         {
@@ -614,6 +621,10 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
                 self.awaited_resource(),
                 QueueMessage::Leave(before, AccessMode::Exclusive),
             );
+        }
+        if let Some(ticket) = joins_with {
+            let join = QueueMessage::JoinOthers(node, ticket);
+            queues.push_message(self.awaited_resource(), join);
         }
         true
     }
@@ -725,16 +736,13 @@ impl<'a, W: Clone, E: Clone> WaiterState<'a, W, E> {
         }
     }
 
-    /// Leaves the queue on the queue node. This also works if the node is hung with our
-    /// registration pending, because it executes the two in order.
+    /// Leaves the queue on the queue node, and any others that we have joined. This also works if a
+    /// node is hung with our registration pending, because it executes the two in order.
     fn leave_queue_node(&self, queues: &mut WaitQueues<W, E>) {
         if let Some(queue) = queues.queue_mut(self.awaited_resource())
-            && let Some((node, _)) = queue.queue_node.take()
+            && let Some(message) = queue.deregister(AccessMode::Exclusive)
         {
-            queues.push_message(
-                self.awaited_resource(),
-                QueueMessage::Leave(node, AccessMode::Exclusive),
-            );
+            queues.push_message(self.awaited_resource(), message);
         }
     }
 

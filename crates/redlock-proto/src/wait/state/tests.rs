@@ -71,7 +71,7 @@ impl Caller<'_> {
         let WaitStep::Register(registration) = step else {
             panic!("{step:?}")
         };
-        self.begin_registration(queues, NODE, Epoch::FIRST);
+        self.begin_registration(queues, NODE, Epoch::FIRST, QueueNodeHealth::All);
         self.handle_register_outcome(
             queues,
             RegisterOutcome::Registered(registered, Subscription::Active),
@@ -249,7 +249,7 @@ fn a_new_waiter_tries_the_lock_at_once_if_its_queue_node_fails() {
         step,
         WaitStep::Register(Registration { is_first: true, .. })
     ));
-    head.begin_registration(&mut queues, NODE, Epoch::FIRST);
+    head.begin_registration(&mut queues, NODE, Epoch::FIRST, QueueNodeHealth::All);
     head.handle_register_outcome(&mut queues, RegisterOutcome::Lost, at(1), 0);
     assert_eq!(
         messages(&mut queues),
@@ -339,7 +339,7 @@ fn a_waiter_does_not_register_on_the_queue_node_after_shutdown() {
     let mut head = caller(&claim, WaitMode::InQueue, 'a');
     head.fails(&mut queues, TAKEN, "taken");
     queues.close();
-    assert!(!head.begin_registration(&mut queues, NODE, Epoch::FIRST));
+    assert!(!head.begin_registration(&mut queues, NODE, Epoch::FIRST, QueueNodeHealth::All));
     assert_eq!(head.next_step(&mut queues, at(2)), WaitStep::Closed);
 }
 
@@ -362,9 +362,10 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     queues.handle_notified(claim.first_resource(), NODE, None);
     writer.fails(&mut queues, TAKEN, "taken");
     writer.registers(&mut queues, behind(0));
+    let join = QueueMessage::JoinOthers(NODE, Ticket::new("7"));
     assert_eq!(
         messages(&mut queues),
-        [QueueMessage::SetIntent(number, None)]
+        [join, QueueMessage::SetIntent(number, None)]
     );
 }
 
@@ -563,4 +564,57 @@ fn a_waiter_for_two_names_moves_to_the_queue_of_the_taken_one() {
     waiter.fails(&mut queues, failure, "taken");
     assert_eq!(waiter.awaited_resource(), &b);
     assert!(queues.has_local_waiter(&b) && !queues.has_local_waiter(&a));
+}
+
+#[test]
+fn a_denied_head_joins_the_other_queues_once_unless_it_is_a_standby_on_healthy_nodes() {
+    let claim = Claim::mutex("job");
+    for (is_notified, health, joins) in [
+        (true, QueueNodeHealth::All, true),
+        (false, QueueNodeHealth::All, false),
+        (false, QueueNodeHealth::Partial, true),
+    ] {
+        let mut queues = Queues::new(NODE_TIMEOUT);
+        let mut head = caller(&claim, WaitMode::InQueue, 'a');
+        head.fails(&mut queues, TAKEN, "taken");
+        head.registers(&mut queues, behind(0));
+        // After a second as the first in line, the head attempts without a turn.
+        let unchanged = RegisterOutcome::Registered(behind(0), Subscription::Active);
+        head.handle_register_outcome(&mut queues, unchanged, at(1001), 0);
+        if is_notified {
+            queues.handle_notified(claim.first_resource(), NODE, None);
+        }
+        let attempt = head.attempts(&mut queues, 2001);
+        head.handle_failed(&mut queues, attempt, (TAKEN, "taken"), at(2001), 0)
+            .unwrap();
+        head.begin_registration(&mut queues, NODE, Epoch::FIRST, health);
+        let join = joins.then(|| QueueMessage::JoinOthers(NODE, Ticket::new("7")));
+        assert_eq!(messages(&mut queues), join.as_slice());
+        head.handle_register_outcome(&mut queues, RegisterOutcome::TimedOut, at(2251), 0);
+        head.begin_registration(&mut queues, NODE, Epoch::FIRST, health);
+        assert_eq!(messages(&mut queues), [], "a timeout adds no work");
+    }
+}
+
+#[test]
+fn a_head_that_has_joined_all_queues_leaves_them_all() {
+    let claim = Claim::mutex("job");
+    let acquires: fn(&mut Caller<'_>, &mut Queues) = |head, queues| head.handle_acquired(queues);
+    let loses_node: fn(&mut Caller<'_>, &mut Queues) = |head, queues| {
+        head.handle_register_outcome(queues, RegisterOutcome::Lost, at(1), 0);
+    };
+    for (event, has_follower) in [(acquires, false), (acquires, true), (loses_node, false)] {
+        let mut queues = Queues::new(NODE_TIMEOUT);
+        let [mut head, mut next] = ['a', 'b'].map(|name| caller(&claim, WaitMode::InQueue, name));
+        head.fails(&mut queues, TAKEN, "taken");
+        head.registers(&mut queues, ours());
+        head.fails(&mut queues, TAKEN, "taken");
+        head.registers(&mut queues, behind(0));
+        if has_follower {
+            next.waits_behind(&mut queues, 1);
+        }
+        queues.messages.clear();
+        event(&mut head, &mut queues);
+        assert_eq!(messages(&mut queues), [QueueMessage::LeaveAll]);
+    }
 }
