@@ -50,6 +50,7 @@ mod rolling_restarts;
 mod safety_oracle;
 mod shrink;
 mod silent_node_scenarios;
+mod site_scenarios;
 mod sockets;
 mod split_votes;
 mod stalled_waiters;

@@ -74,7 +74,11 @@ pub(super) async fn simulate_crash_loop(internet: &SimulatedNetwork, random: &mu
     left as u64
 }
 
-fn append_dead_queue_entries(server: &SimServer, queue: &str, clients: std::ops::Range<usize>) {
+pub(super) fn append_dead_queue_entries(
+    server: &SimServer,
+    queue: &str,
+    clients: std::ops::Range<usize>,
+) {
     let now = server.wall_time();
     let mut words = vec!["ZADD".to_owned(), queue.to_owned()];
     for client in clients {
