@@ -5,6 +5,7 @@ mod connect;
 mod locks;
 mod status;
 
+mod missed_shorten;
 mod operator;
 mod shutdown;
 mod token_lock;

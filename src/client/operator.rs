@@ -276,6 +276,7 @@ impl Redlock {
         is_meant: impl Fn(&LockValue) -> bool,
     ) -> Result<Vec<NodeResult<Removal>>, SettingsError> {
         self.coordinator.settings().check_runtime()?;
+        let _in_progress = self.coordinator.restores.begin_break(claim);
         Ok(self.coordinator.nodes.break_lock(claim, is_meant).await)
     }
 

@@ -78,7 +78,9 @@ impl Redlock {
 
     /// Refuses further locks, cancels all waiting lock calls, releases all held locks, and waits
     /// until the nodes have confirmed all releases. It does not wait for a disconnected node, and
-    /// gives up on a node that confirms no release for `connect_timeout`.
+    /// gives up on a node that confirms no release for `connect_timeout`. It also waits for the
+    /// [restores](crate::manual::how_it_works#restore) that follow `leave` and the extension of a
+    /// token lock.
     ///
     /// Call `shutdown` before the runtime ends. Otherwise the client sends its releases while the
     /// runtime shuts down, and cannot wait for the replies. If a node misses a release, it keeps

@@ -4,13 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::missed_shorten::Shortening;
 use crate::config::{HoldOptions, LeaseTerms, ensure_in_range};
 use crate::error::{ExtendError, LockError, ReleaseError, Released, SettingsError};
 use crate::lease::{Coordinator, Cutoff, LockRequest, TokenKeys, TokenLabel};
 use crate::lock::{TryError, try_acquire};
 use crate::monitoring::{Holder, LockState};
-use crate::node::{Command, KeyReply, extend, extend_by_value, extend_exactly};
 use crate::protocol::TryKind;
+use crate::protocol::token_lock::{self, MissedShorten};
 use crate::types::{Claim, FencingToken, Token, Ttl};
 
 /// Maximum length of a lock's value in bytes. The value is sent with every command for the lock.
@@ -138,7 +139,8 @@ impl TokenLock {
     }
 
     /// Extends the lock, so that a quorum of nodes keeps it for at least `ttl` after this call
-    /// returns. Never shortens the lock.
+    /// returns. Never shortens the lock. Afterwards, the client restores the key on the nodes that
+    /// lack it. The manual lists the [limits](crate::manual::lock_types#token-lock).
     ///
     /// # Errors
     ///
@@ -153,7 +155,9 @@ impl TokenLock {
     /// When the future is dropped, the previous expiry still applies. Some nodes may have extended
     /// the key, which is harmless.
     pub async fn extend(&self, token: &str, ttl: Duration) -> Result<(), ExtendError> {
-        self.update_expiry(Token::from_stored(token), ttl, extend)
+        let terms = self.prepare_extension(ttl).await?;
+        self.token_keys(Token::from_stored(token))
+            .extend(terms)
             .await
     }
 
@@ -161,6 +165,10 @@ impl TokenLock {
     /// longer. Intended for work that should run at most once per period. Do not extend the lock
     /// afterwards: a slow node could execute the `shorten` request after your extension, and so
     /// undo the extension.
+    ///
+    /// If a node does not confirm the call, this client removes the key there once the lock has
+    /// ended, also after [`ExtendError::NoQuorum`]. [`shutdown`](crate::Redlock::shutdown) does not
+    /// wait for that.
     ///
     /// # Errors
     ///
@@ -170,7 +178,17 @@ impl TokenLock {
     ///
     /// When the future is dropped, either the old or the new expiry may apply.
     pub async fn shorten(&self, token: &str, ttl: Duration) -> Result<(), ExtendError> {
-        self.update_expiry(Token::from_stored(token), ttl, extend_exactly)
+        let terms = self.prepare_extension(ttl).await?;
+        let keys = self.token_keys(Token::from_stored(token));
+        let nodes = &self.coordinator.nodes;
+        let drift = nodes.settings.values.drift;
+        let shortening = Shortening {
+            coordinator: Arc::downgrade(&self.coordinator),
+            claim: self.claim.clone(),
+            token: keys.token.clone(),
+            state: MissedShorten::new(nodes.now(), terms.ttl, drift, nodes.settings.node_timeout()),
+        };
+        keys.shorten(terms, move |node| shortening.handle_missed(node))
             .await
     }
 
@@ -188,23 +206,21 @@ impl TokenLock {
     ///
     /// When the future is dropped, either the old or the new expiry may apply.
     pub async fn extend_of_value(&self, value: &str, ttl: Duration) -> Result<(), ExtendError> {
-        self.update_expiry(Token::value_prefix(value), ttl, extend_by_value)
-            .await
+        let terms = self.prepare_extension(ttl).await?;
+        let keys = self.token_keys(Token::value_prefix(value));
+        keys.extend_by_value(terms).await
     }
 
-    async fn update_expiry(
-        &self,
-        token: Token,
-        ttl: Duration,
-        how: fn(&Claim, &Token, Ttl) -> Command<KeyReply>,
-    ) -> Result<(), ExtendError> {
+    /// Validates `ttl`, and waits until the nodes are ready for a round.
+    async fn prepare_extension(&self, ttl: Duration) -> Result<LeaseTerms, SettingsError> {
         self.coordinator.settings().check_runtime()?;
         let terms = self.lease_terms(ttl)?;
         self.coordinator.nodes.ensure_ready().await;
-        self.token_keys(token).extend(terms, how).await
+        Ok(terms)
     }
 
-    /// Releases the lock. Returns [`Released::InTime`] if the lock was still held with this token.
+    /// Releases the lock. Returns [`Released::InTime`] if the lock was still held with this token. A
+    /// wrong token is not an error: the result is [`Released::AlreadyExpired`].
     ///
     /// # Errors
     ///
@@ -271,8 +287,12 @@ impl TokenLock {
     pub fn left_of(&self, holder: &Holder) -> Option<Duration> {
         let settings = self.coordinator.settings();
         let remaining = Ttl::from_duration(holder.remaining()?);
-        let certain = settings.values.drift.validity(remaining);
-        Some(certain.saturating_sub(settings.node_timeout()))
+        let drift = settings.values.drift;
+        Some(token_lock::time_left(
+            remaining,
+            drift,
+            settings.node_timeout(),
+        ))
     }
 
     /// Converts `Contended` into `NoQuorum`, for attempts that were denied although the lock has no
@@ -291,17 +311,13 @@ impl TokenLock {
         }
     }
 
-    /// Computes the keys' TTL and the minimum validity for a lock that must last `ttl` after the
-    /// nodes have replied. The keys' TTL is `ttl` plus one `node_timeout` and the drift.
+    /// Validates `ttl`, and returns the terms for a lock that must last that long after the nodes
+    /// have replied.
     fn lease_terms(&self, ttl: Duration) -> Result<LeaseTerms, SettingsError> {
         let settings = self.coordinator.settings();
         let asked = settings.lease_terms(ttl, Some(Duration::ZERO))?;
-        let min_validity = asked.ttl.as_duration();
-        let lasts = min_validity + settings.node_timeout();
-        Ok(LeaseTerms {
-            ttl: settings.values.drift.ttl_for_validity(lasts),
-            min_validity,
-        })
+        let drift = settings.values.drift;
+        Ok(token_lock::terms(asked.ttl, drift, settings.node_timeout()))
     }
 }
 

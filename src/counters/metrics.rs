@@ -74,7 +74,7 @@ pub(super) const METRICS: [(&str, MetricKind, &str); 17] = [
     (
         "redlock_restored_total",
         MetricKind::Counter,
-        "Lock keys that were restored on a node that had lost them, by node",
+        "Lock keys that were restored on a node that lacked them, by node",
     ),
     (
         "redlock_round_trip_seconds",

@@ -47,7 +47,7 @@ impl AsVote for DeleteReply {
     }
 }
 
-/// The reply is the token of the deleted key, or `None` if no key was deleted.
+/// The reply is the token of the deleted or extended key, or `None` if there was no such key.
 impl AsVote for Option<Token> {
     fn vote(&self) -> Vote {
         match self {

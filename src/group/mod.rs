@@ -22,8 +22,7 @@ use crate::counters::Counters;
 use crate::eligibility::EligibilityTracker;
 use crate::error::{LockError, NodeFailure, NodeVote, Taken, Votes};
 use crate::node::{
-    Command, ConnectionRole, FenceGc, KeyReply, Link, Node, NodeContext, Notifications,
-    PendingReply,
+    Command, ConnectionRole, FenceGc, Link, Node, NodeContext, Notifications, PendingReply,
 };
 use crate::protocol::{
     ANNOUNCED_TTL_MAX, EligibilitySettings, NodeSet, RestartGuard, RoundFailure, SilenceTimeouts,
@@ -426,27 +425,29 @@ impl NodeGroup {
     }
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
-    /// before this call. `handle` is called with the vote of each reply that is awaited.
+    /// before this call. Each reply that is awaited passes through `handle`.
     ///
     /// The stall timeout follows the command's `ttl` if that is shorter than the client's, so that
     /// a dead connection is replaced before the keys expire. No watchdog repeats an extension.
-    pub(crate) fn send_extension<H: Fn(NodeId, Vote) + Clone>(
+    pub(crate) fn send_extension<
+        A: AsVote,
+        B: AsVote,
+        H: Fn(NodeId, Reply<A>) -> Reply<B> + Clone,
+    >(
         &self,
         nodes: NodeSet,
-        command: &Command<KeyReply>,
+        command: &Command<A>,
         ttl: Ttl,
         sent_at: Moment,
         handle: H,
-    ) -> Fanout<impl Future<Output = Reply<KeyReply>> + Unpin + use<H>> {
+    ) -> Fanout<impl Future<Output = Reply<B>> + Unpin + use<A, B, H>> {
         let timeouts = SilenceTimeouts::new(self.settings.node_timeout(), ttl);
         self.fan_out(nodes, Node::open_link, |node, link| {
             link.mux.limit_stall_timeout(timeouts.stalled);
             let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
             link.mux.send(command.clone()).map(move |reply| {
-                let reply = filter_renewal(&tracker, node, &link, sent_at, reply);
-                handle(node, vote_of(&reply));
-                reply
+                handle(node, filter_renewal(&tracker, node, &link, sent_at, reply))
             })
         })
     }

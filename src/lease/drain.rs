@@ -55,6 +55,11 @@ impl Drain {
         self.begun.clone().cancelled_owned()
     }
 
+    /// Returns a future that completes once the client has stopped, or was dropped.
+    pub(crate) fn ended(&self) -> WaitForCancellationFutureOwned {
+        self.ended.clone().cancelled_owned()
+    }
+
     /// Fails if the drain has reached `cutoff`.
     pub(crate) fn check(&self, cutoff: Cutoff) -> Result<(), LockError> {
         if self.has_reached(cutoff) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::loss_errors::{already_ended_error, extend_error};
 use super::shared_lease::SharedLease;
 use crate::error::ExtendError;
+use crate::group::vote_of;
 use crate::node::extend;
 use crate::types::{Claim, Ttl};
 
@@ -26,12 +27,14 @@ impl SharedLease {
         let command = extend(claim, &self.token, ttl);
         let lease = Arc::downgrade(self);
         let all = nodes.settings.quorum.all_nodes();
-        let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, move |node, vote| {
+        let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, move |node, reply| {
+            let vote = vote_of(&reply);
             if let Some(lease) = lease.upgrade() {
                 lease.handle_vote(node, vote, |hold, now| {
                     hold.handle_extended(node, sent_at, ttl, vote, now);
                 });
             }
+            reply
         });
         let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
         let decided = fanout.wait_for_decision(limit, |_, _| {}).await;

@@ -8,6 +8,7 @@ use futures::future::{FutureExt as _, Shared};
 use tokio::time::sleep;
 
 use super::loss_errors::{already_ended_error, extend_error};
+use super::restores::Retries;
 use super::shared_lease::SharedLease;
 use crate::error::{ExtendError, NodeVote, Released};
 use crate::group::{Fanout, NodeGroup, vote_of};
@@ -58,32 +59,37 @@ impl SharedLease {
             now,
         );
         let ended = self.ended_token(exit_code);
-        let (outcome, votes) = self.set_final_expiry(state, &ended, now).await;
+        let round = self.coordinator.restores.begin_round(claim, &ended, expiry);
+        let (outcome, fanout) = self.set_final_expiry(state, &ended, now).await;
         match outcome {
-            LeaveOutcome::Kept => Ok(()),
+            LeaveOutcome::Kept => {
+                round.restore_where_denied(nodes, fanout, &ended, Retries::UntilRivalsRollBack);
+                Ok(())
+            }
             LeaveOutcome::Elapsed => {
                 self.release_remaining_keys(&self.token);
                 Ok(())
             }
             LeaveOutcome::Lost => {
-                self.record_loss_after_end(votes.clone());
+                self.record_loss_after_end(fanout.votes.clone());
                 self.release_remaining_keys(&ended);
-                Err(extend_error(nodes, claim, None, votes))
+                Err(extend_error(nodes, claim, None, fanout.votes))
             }
             LeaveOutcome::Unconfirmed => {
                 let left = nodes.now().until(deadline);
-                Err(extend_error(nodes, claim, Some(left), votes))
+                Err(extend_error(nodes, claim, Some(left), fanout.votes))
             }
         }
     }
 
-    /// Executes the steps of `state`. Returns the outcome, and each node's last vote.
+    /// Executes the steps of `state`. Returns the outcome, and each node's last vote or pending
+    /// reply.
     async fn set_final_expiry(
         &self,
         mut state: LeaveState,
         ended: &Token,
         began: Moment,
-    ) -> (LeaveOutcome, Vec<NodeVote>) {
+    ) -> (LeaveOutcome, Fanout<Shared<PendingReply<KeyReply>>>) {
         let nodes = &self.coordinator.nodes;
         let mut fanout = Fanout::new(nodes.settings.quorum);
         let mut is_first_send = true;
@@ -98,7 +104,7 @@ impl SharedLease {
                     }
                 }
                 LeaveStep::Wait(_) if nodes.has_runtime_ended() => {
-                    return (LeaveOutcome::Unconfirmed, fanout.votes);
+                    return (LeaveOutcome::Unconfirmed, fanout);
                 }
                 LeaveStep::Wait(until) => {
                     let mut timer = pin!(sleep(now.until(until)));
@@ -116,7 +122,7 @@ impl SharedLease {
                     if outcome == LeaveOutcome::Unconfirmed {
                         fanout.handle_timeout(began.until(now));
                     }
-                    return (outcome, fanout.votes);
+                    return (outcome, fanout);
                 }
             }
         }

@@ -81,6 +81,13 @@ pub(super) struct LeaseInner {
     unreleased: Option<TaskTrackerToken>,
 }
 
+/// The nodes that get a command after a check of the lease.
+#[derive(Default)]
+pub(super) struct DueCommands {
+    pub(super) renew: NodeSet,
+    pub(super) restore: NodeSet,
+}
+
 impl SharedLease {
     /// Creates the lease for an attempt whose acquire request is about to be sent.
     pub(super) fn new(
@@ -227,32 +234,35 @@ impl SharedLease {
     // While the lock is held
 
     /// The renewer's periodic check. Ends the lease if it is lost. Otherwise schedules the next
-    /// check, and returns the subset of the `live` nodes to send a renewal to. The deadline that
-    /// this renewal yields is measured from `sent_at`.
+    /// check, and returns the commands to send. Only `live` nodes get a renewal, and the deadline
+    /// that it yields is measured from `sent_at`.
     pub(super) fn check_and_plan_renewal(
         self: &Arc<Self>,
         live: NodeSet,
         sent_at: Moment,
-    ) -> NodeSet {
+    ) -> DueCommands {
         let schedule = &self.coordinator.schedule;
         let mut inner = self.lock_inner();
         let now = self.coordinator.nodes.now();
         inner.handle_late_replies(self.tracker(), now);
         let Some(mut inner) = self.check_held(inner) else {
-            return NodeSet::EMPTY;
+            return DueCommands::default();
         };
         if inner.state.is_renewal_overdue(now) {
             schedule.is_any_late.store(true, Ordering::Relaxed);
         }
-        let asked = inner.state.nodes_to_renew(live, sent_at);
+        let due = DueCommands {
+            renew: inner.state.nodes_to_renew(live, sent_at),
+            restore: inner.state.nodes_to_restore(now),
+        };
         inner.check_at = inner.next_check(now);
         let scheduled = schedule.add(inner.check_at, self.number, Arc::clone(self));
         drop(inner);
         let Err(closed) = scheduled else {
-            return asked;
+            return due;
         };
         self.end(closed);
-        NodeSet::EMPTY
+        DueCommands::default()
     }
 
     /// Whether the renewal of this lease is long overdue.

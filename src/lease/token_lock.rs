@@ -1,16 +1,25 @@
 //! Token locks: locks that this process does not track or renew. Their keys stay on the nodes until
 //! they expire, and any process that has the token can extend or release them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Coordinator;
 use super::loss_errors::{already_ended_error, extend_error};
 use super::release::{send_releases, unconfirmed_error};
+use super::restores::Retries;
 use crate::config::LeaseTerms;
 use crate::error::{ExtendError, ReleaseError, Released};
-use crate::node::{Command, KeyReply, Release, delete_by_value};
-use crate::protocol::{Decision, Round, SetStatus};
-use crate::types::{Claim, KeySet, LockValue, Token, Ttl};
+use crate::group::{AsVote, Reply};
+use crate::node::{
+    Command, KeyReply, Release, delete_by_value, extend, extend_by_value, extend_exactly,
+};
+use crate::protocol::token_lock::{
+    ExtensionOutcome, ReleaseOutcome, confirmed_token, excluded_nodes, extension_outcome,
+    release_outcome,
+};
+use crate::protocol::{NodeSet, Round, SetStatus};
+use crate::types::{Claim, KeySet, NodeId, Token};
 
 /// The keys of a token lock, which this or another process may have acquired.
 pub(crate) struct TokenKeys<'a> {
@@ -19,53 +28,122 @@ pub(crate) struct TokenKeys<'a> {
     pub(crate) token: Token,
 }
 
+/// A node's reply to an extension: the token of the key that it has extended, if that key counts.
+type Extended = Reply<Option<Token>>;
+
 impl TokenKeys<'_> {
-    /// Extends the keys on a quorum, so that at least `min_validity` remains when this returns.
-    /// `build_command` builds the command, and so determines whether a longer remaining TTL is
-    /// shortened.
-    ///
-    /// Success proves that no other client has held the lock meanwhile: an extension never creates
-    /// a key, so a quorum that has the keys now has had them since the acquisition. Nodes that have
-    /// loaded older data since the acquisition do not count, because a released key may have
-    /// reappeared on them.
+    /// Extends the keys, unless they already last longer.
     ///
     /// # Cancel safety
     ///
     /// When the future is dropped, some nodes may have extended the keys.
-    pub(crate) async fn extend(
+    pub(crate) async fn extend(&self, terms: LeaseTerms) -> Result<(), ExtendError> {
+        let command = extend(self.claim, &self.token, terms.ttl);
+        self.set_expiry_by_token(terms, &command, |_| {}).await
+    }
+
+    /// Sets the expiry of the keys, even if that shortens them. Calls `handle_missed` for each node
+    /// that may keep its old expiry, also after the call has returned.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, some nodes may have set the expiry.
+    pub(crate) async fn shorten(
         &self,
         terms: LeaseTerms,
-        build_command: fn(&Claim, &Token, Ttl) -> Command<KeyReply>,
+        handle_missed: impl Fn(NodeId) + Clone + Send + 'static,
     ) -> Result<(), ExtendError> {
-        let nodes = &self.coordinator.nodes;
+        let command = extend_exactly(self.claim, &self.token, terms.ttl);
+        self.set_expiry_by_token(terms, &command, handle_missed)
+            .await
+    }
+
+    /// Like [`extend`](Self::extend), when only the lock's value is known. A value does not say when
+    /// the lock was requested. So all nodes are asked, and each is judged by the token that it
+    /// returns.
+    ///
+    /// # Cancel safety
+    ///
+    /// When the future is dropped, some nodes may have extended the keys.
+    pub(crate) async fn extend_by_value(&self, terms: LeaseTerms) -> Result<(), ExtendError> {
+        let tracker = Arc::clone(&self.coordinator.nodes.tracker);
+        let counted = move |node, reply: Extended| {
+            let excluded = |token: &Token| tracker.read(|it| excluded_nodes(it, token));
+            Ok(reply?.filter(|token| !excluded(token).contains(node)))
+        };
+        let command = extend_by_value(self.claim, &self.token, terms.ttl);
+        self.set_expiry(terms, NodeSet::EMPTY, &command, counted, |_| {})
+            .await
+    }
+
+    async fn set_expiry_by_token(
+        &self,
+        terms: LeaseTerms,
+        command: &Command<KeyReply>,
+        handle_missed: impl Fn(NodeId) + Clone + Send + 'static,
+    ) -> Result<(), ExtendError> {
+        let tracker = &self.coordinator.nodes.tracker;
+        let excluded = tracker.read(|snapshot| excluded_nodes(snapshot, &self.token));
+        let token = self.token.clone();
+        let counted =
+            move |_, reply: Reply<KeyReply>| Ok((reply? == KeyReply::Yes).then(|| token.clone()));
+        self.set_expiry(terms, excluded, command, counted, handle_missed)
+            .await
+    }
+
+    /// Sends `command` to all but the `excluded` nodes. Succeeds if a quorum has set the expiry, and
+    /// at least `min_validity` remains. Then restores the key on the nodes that deny.
+    async fn set_expiry<A: AsVote>(
+        &self,
+        terms: LeaseTerms,
+        excluded: NodeSet,
+        command: &Command<A>,
+        counted: impl Fn(NodeId, Reply<A>) -> Extended + Clone + Send + 'static,
+        handle_missed: impl Fn(NodeId) + Clone + Send + 'static,
+    ) -> Result<(), ExtendError> {
+        let Coordinator {
+            nodes, restores, ..
+        } = self.coordinator;
         let quorum = nodes.settings.quorum;
-        let sent_at = nodes.now();
-        let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
-        // Exclude the nodes that have loaded older data since the lock was requested. A full token
-        // contains the time of that request. If the caller knows only the lock's value, use time 0.
-        // That excludes a node if we know of any time at which it loaded older data.
-        let taken_ms = LockValue::new(self.token.as_bytes()).requested_at_ms();
-        let rolled_back = nodes
-            .tracker
-            .read(|snapshot| snapshot.nodes_rolled_back_since(taken_ms.unwrap_or(0) * 1000));
-        if !quorum.is_met_without(rolled_back) {
+        if !quorum.is_met_without(excluded) {
             return Err(already_ended_error(nodes, self.claim));
         }
-        let targets = quorum.all_nodes().without(rolled_back);
-        let command = build_command(self.claim, &self.token, terms.ttl);
-        let mut fanout = nodes.send_extension(targets, &command, terms.ttl, sent_at, |_, _| {});
+        let sent_at = nodes.now();
+        let deadline = sent_at + nodes.settings.values.drift.validity(terms.ttl);
+        let expiry = sent_at + terms.ttl.as_duration();
+        let restoring = restores.begin_round(self.claim, &self.token, expiry);
+        let targets = quorum.all_nodes().without(excluded);
+        let handle_failure = handle_missed.clone();
+        let mut fanout =
+            nodes.send_extension(targets, command, terms.ttl, sent_at, move |node, reply| {
+                counted(node, reply).inspect_err(|_| handle_failure(node))
+            });
+        let sent = fanout.pending.iter().map(|(node, _)| *node).collect();
+        quorum
+            .all_nodes()
+            .without(sent)
+            .iter()
+            .for_each(handle_missed);
         let limit = sent_at.until(deadline).saturating_sub(terms.min_validity);
-        let round = fanout.wait_until_won_or_denied(limit, |_, _| {}).await;
-        nodes.detach_replies(fanout.pending);
-        let left = nodes.now().until(deadline);
-        let left = match round.decision() {
-            Decision::Won if left >= terms.min_validity => return Ok(()),
-            Decision::Won => Some(left),
-            // `left` is the validity to report, and `None` means that the lock is lost. The
-            // remaining TTL of the keys is unknown, so report zero unless the loss is certain.
-            Decision::Failed | Decision::Pending => (!round.is_denied()).then_some(Duration::ZERO),
+        let mut grants = Vec::new();
+        let round = fanout.wait_until_won_or_denied(limit, |node, reply| {
+            if let Ok(Some(token)) = reply {
+                grants.push((node, token.clone()));
+            }
+        });
+        let round = round.await;
+        let result = match extension_outcome(&round, nodes.now().until(deadline), terms) {
+            ExtensionOutcome::Extended => Ok(()),
+            ExtensionOutcome::Unconfirmed(left) => Err(Some(left)),
+            ExtensionOutcome::Lost => Err(None),
         };
-        Err(extend_error(nodes, self.claim, left, fanout.votes))
+        let result =
+            result.map_err(|left| extend_error(nodes, self.claim, left, fanout.votes.clone()));
+        match confirmed_token(quorum, &grants).filter(|_| result.is_ok()) {
+            Some(token) => restoring.restore_where_denied(nodes, fanout, token, Retries::Never),
+            None => nodes.detach_replies(fanout.pending),
+        }
+        result
     }
 
     /// Removes the keys. [`Released::InTime`] means that a quorum still had them.
@@ -74,15 +152,22 @@ impl TokenKeys<'_> {
     ///
     /// When the future is dropped after its first poll, the release continues in the background.
     pub(crate) async fn release(&self) -> Result<Released, ReleaseError> {
-        let Coordinator { nodes, queues, .. } = self.coordinator;
+        let Coordinator {
+            nodes,
+            queues,
+            restores,
+            ..
+        } = self.coordinator;
         let notifying = queues.notify_targets(self.claim, self.claim.all_keys());
-        let mut fanout = send_releases(nodes, KeySet::EMPTY, |node| {
-            Some(self.build_release(&self.token, notifying.keys_on_node(node)))
+        let mut fanout = restores.release(self.claim, &self.token, || {
+            send_releases(nodes, KeySet::EMPTY, |node| {
+                Some(self.build_release(&self.token, notifying.keys_on_node(node)))
+            })
         });
         let round = fanout
             .wait_until_won_or_denied(self.release_timeout(), |_, _| {})
             .await;
-        release_outcome(&round).ok_or_else(|| unconfirmed_error(nodes, self.claim, fanout.votes))
+        released(&round).ok_or_else(|| unconfirmed_error(nodes, self.claim, fanout.votes))
     }
 
     /// Releases a lock by its value alone, when the random part of its token is unknown. Otherwise
@@ -93,17 +178,24 @@ impl TokenKeys<'_> {
     ///
     /// When the future is dropped, some nodes may have removed the key.
     pub(crate) async fn release_by_value(&self) -> Result<Released, ReleaseError> {
-        let Coordinator { nodes, queues, .. } = self.coordinator;
+        let Coordinator {
+            nodes,
+            queues,
+            restores,
+            ..
+        } = self.coordinator;
         let notifying = queues.notify_targets(self.claim, self.claim.all_keys());
         let command = delete_by_value(self.claim, &self.token);
-        let mut fanout = nodes.send_to(nodes.settings.quorum.all_nodes(), &command);
+        let mut fanout = restores.release(self.claim, &self.token, || {
+            nodes.send_to(nodes.settings.quorum.all_nodes(), &command)
+        });
         let mut removed = Vec::new();
         let round = fanout.wait_until_won_or_denied(self.release_timeout(), |node, reply| {
             if let Ok(Some(token)) = reply {
                 removed.push((node, token.clone()));
             }
         });
-        let released = release_outcome(&round.await);
+        let released = released(&round.await);
         nodes.detach_replies(fanout.pending);
         let Some((_, token)) = removed.first() else {
             return released.ok_or_else(|| ReleaseError::UnknownToken {
@@ -122,6 +214,12 @@ impl TokenKeys<'_> {
             }
         }
         released.ok_or_else(|| unconfirmed_error(nodes, self.claim, fanout.votes))
+    }
+
+    /// Removes the keys from one node, in the background.
+    pub(crate) fn release_on(&self, node: NodeId) {
+        let release = self.build_release(&self.token, self.claim.all_keys());
+        self.coordinator.nodes.node(node).release(release);
     }
 
     fn build_release(&self, token: &Token, notify: KeySet) -> Release {
@@ -147,12 +245,11 @@ impl TokenKeys<'_> {
     }
 }
 
-/// Returns the outcome of a release round; `None` if too few nodes replied. Unlike a lease, a token
-/// lock has no known deadline. So if a node did not reply, we cannot assume that it still had the
-/// keys.
-fn release_outcome(round: &Round) -> Option<Released> {
-    if round.decision() == Decision::Won {
-        return Some(Released::InTime);
+/// Returns the result of a release round; `None` if too few nodes replied.
+fn released(round: &Round) -> Option<Released> {
+    match release_outcome(round) {
+        ReleaseOutcome::InTime => Some(Released::InTime),
+        ReleaseOutcome::AlreadyExpired => Some(Released::AlreadyExpired),
+        ReleaseOutcome::Unconfirmed => None,
     }
-    round.is_denied().then_some(Released::AlreadyExpired)
 }

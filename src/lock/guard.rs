@@ -237,7 +237,8 @@ impl Guard {
     /// lease's [deadline](Self::deadline), so it can take up to one TTL.
     ///
     /// After this call, the lock no longer depends on the client.
-    /// [`shutdown`](crate::Redlock::shutdown) does not release it, and the process may exit.
+    /// [`shutdown`](crate::Redlock::shutdown) does not release it, and the process may exit. Call
+    /// `shutdown` first, which waits until the key is restored on the nodes that lacked it.
     ///
     /// # Errors
     ///

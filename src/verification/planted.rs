@@ -19,6 +19,8 @@ pub(crate) enum Fault {
     StaleClaim,
     /// A renewal recreates the key on a node where it no longer exists.
     RevivedKey,
+    /// An extension of a token lock restores its key although no quorum has confirmed it.
+    RestoreWithoutQuorum,
     /// A lease's validity starts when the reply arrives, instead of before the request is sent.
     SentAtLate,
     /// All attempts of a client use the same token.
@@ -114,7 +116,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -127,6 +129,7 @@ impl Fault {
         Self::LateExtension,
         Self::StaleClaim,
         Self::RevivedKey,
+        Self::RestoreWithoutQuorum,
         Self::NoQuarantine,
         Self::RecordNotChecked,
         Self::UptimeBelieved,

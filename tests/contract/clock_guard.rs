@@ -276,12 +276,15 @@ async fn a_client_that_allows_more_drift_waits_for_the_leases_of_one_that_allows
     plant(cluster, 2, KEY);
     let guard = strict.lock(KEY).await.unwrap();
     all_replied(&strict).await;
-    run(cluster, 2, &["DEL", KEY]);
     std::thread::scope(|scope| {
         for node in [0, 1] {
             scope.spawn(move || cluster.set_clock_rate(node, 80_000).unwrap());
         }
     });
+    // A client restores a denied key for a second at most.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    all_replied(&strict).await;
+    run(cluster, 2, &["DEL", KEY]);
     assert!(soon_gets_the_lock(&lax).await);
     assert!(!guard.is_valid(), "{:?} are left", guard.remaining());
     // The wait lasts a TTL, less the holder's drift and the time that the node clocks have gained.

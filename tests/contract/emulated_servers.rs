@@ -279,9 +279,8 @@ async fn lose_the_last_write(nodes: usize, check: impl AsyncFnOnce(&Redlock, Gua
     let first = NodeOptions::new(&emulated.url).dangerous_allow_lost_writes(true);
     let rest = others.urls().into_iter().map(NodeOptions::new);
     let redlock = client_of([first].into_iter().chain(rest)).await;
-    plant(&others, nodes - 2, KEY);
     let guard = redlock.lock(KEY).await.unwrap();
-    // The last node answers this after it has denied the lock.
+    // The last node answers this after it has granted the lock. A denial would cause a restore.
     redlock.inspect(KEY).await.unwrap();
     run(&others, nodes - 2, &["DEL", KEY]);
     run(&emulated.server, 0, &["DEL", KEY]);

@@ -42,7 +42,9 @@ fn renewed(lease: Arc<SharedLease>, sent_at: Moment) {
 
 /// The node has said that it lacks the key, and sets it again.
 fn restored(lease: Arc<SharedLease>, sent_at: Moment) {
-    lease.update_state(|hold, now| hold.handle_restored(NODE, sent_at, Vote::Granted, now));
+    lease.update_state(|hold, now| {
+        hold.handle_restored(NODE, sent_at, hold.ttl(), Vote::Granted, now)
+    });
 }
 
 /// The bug: an answer that waited for the lock of the lease was handled with the time from before.

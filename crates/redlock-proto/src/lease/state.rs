@@ -18,6 +18,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::restore::RestoreState;
 use crate::types::{Epoch, Moment, NodeId, Ttl, saturating_micros};
 use crate::{
     ANNOUNCED_TTL_MAX, ClockJumps, Drift, NodeSet, Quorum, RaiseOutcome, RenewalState, Round,
@@ -35,6 +36,8 @@ pub struct LeaseState {
     terms: LeaseTerms,
     /// The longest TTL that any command of this lease has requested.
     longest_ttl: Ttl,
+    /// The latest expiry that an extension has requested.
+    extended_until: Moment,
     stage: Stage,
     /// The start of the attempt, sampled before its first command was queued.
     sent_at: Moment,
@@ -47,6 +50,7 @@ pub struct LeaseState {
     fence_margin: u64,
     /// The renewal state; `None` if the lease is not renewed automatically.
     renewal: Option<RenewalState>,
+    restore: RestoreState,
     /// When the lock was won.
     held_since: Moment,
     /// When the lease reaches `max_hold` and ends.
@@ -198,6 +202,7 @@ impl LeaseState {
             clock_jumps: jumps,
             terms,
             longest_ttl: terms.ttl,
+            extended_until: now,
             stage: Stage::Acquiring,
             sent_at: now,
             nodes: vec![not_asked; quorum.node_count()].into(),
@@ -205,6 +210,7 @@ impl LeaseState {
             raised: NodeSet::EMPTY,
             fence_margin: 0,
             renewal: None,
+            restore: RestoreState::new(now),
             held_since: now,
             hold_until: Moment::NEVER,
         }
@@ -260,6 +266,8 @@ impl LeaseState {
             Vote::Denied => self.nodes[node.0].set_status = None,
             Vote::Unknown => {}
         }
+        self.restore
+            .handle_vote(node, self.sent_at, vote, self.quorum);
         // Ignore the reply of a node in quarantine, which is already marked as having no vote. Such
         // a node may have lost fencing tokens along with its locks.
         if self.nodes[node.0].vote != VoteState::Pending {
@@ -397,14 +405,16 @@ impl LeaseState {
         (now < deadline).then_some(deadline)
     }
 
-    /// Returns when to check the lease next: when [`nodes_to_renew`](Self::nodes_to_renew) may have
-    /// work, or at the deadline if that is earlier.
+    /// Returns when to check the lease next: when [`nodes_to_renew`](Self::nodes_to_renew) or
+    /// [`nodes_to_restore`](Self::nodes_to_restore) may have work, or at the deadline if that is
+    /// earlier.
     pub fn next_check(&self, now: Moment) -> Moment {
         let renewal = self
             .renewal
             .as_ref()
             .map_or(Moment::NEVER, RenewalState::next_check);
-        self.deadline(now).unwrap_or(now).min(renewal)
+        let work = renewal.min(self.restore.due_at());
+        self.deadline(now).unwrap_or(now).min(work)
     }
 
     /// Whether the lease is still valid, but its renewal is long overdue.
@@ -456,24 +466,39 @@ impl LeaseState {
         }
     }
 
-    /// Returns whether our keys may be restored on `node`, and if so, records the command as
-    /// queued. A lease that has ended is never restored.
-    pub fn try_begin_restore(&mut self, node: NodeId, epoch: Epoch, now: Moment) -> bool {
-        let is_ours = self.deadline(now).is_some();
-        if is_ours {
-            self.handle_queued(node, epoch);
-        }
-        is_ours
+    /// Returns the nodes that have denied the acquisition or an extension, and on which the caller
+    /// restores our keys now. That set is empty until a quorum has confirmed the round.
+    pub fn nodes_to_restore(&mut self, now: Moment) -> NodeSet {
+        self.restore.take_due(now)
+    }
+
+    /// Records that a restore is queued for `node`, and returns its TTL. `None` if the lease has
+    /// ended, because such a lease is never restored.
+    ///
+    /// The TTL covers the deadline, and also an extension in progress, which reaches the node before
+    /// the restore and finds no key to extend.
+    pub fn try_begin_restore(&mut self, node: NodeId, epoch: Epoch, now: Moment) -> Option<Ttl> {
+        let to_deadline = self.drift.ttl_for_validity(now.until(self.deadline(now)?));
+        let extended = Ttl::from_duration(now.until(self.extended_until));
+        self.handle_queued(node, epoch);
+        Some(to_deadline.max(extended).min(self.longest_ttl))
     }
 
     /// Handles the reply of `node` to a restore that was queued after `sent_at`. A grant counts as
     /// a renewal.
-    pub fn handle_restored(&mut self, node: NodeId, sent_at: Moment, vote: Vote, now: Moment) {
+    pub fn handle_restored(
+        &mut self,
+        node: NodeId,
+        sent_at: Moment,
+        ttl: Ttl,
+        vote: Vote,
+        now: Moment,
+    ) {
         match vote {
-            Vote::Granted => self.handle_extended(node, sent_at, self.terms.ttl, vote, now),
+            Vote::Granted => self.handle_extended(node, sent_at, ttl, vote, now),
             // The node still needs a release. If the lock covers several resources, the node may
             // have denied because of one key, and still have our other keys.
-            Vote::Denied => {}
+            Vote::Denied => self.restore.handle_restore_denied(node, sent_at),
             Vote::Unknown => return,
         }
         let set = &mut self.nodes[node.0].set_status;
@@ -486,6 +511,8 @@ impl LeaseState {
     /// `None` if the lease has ended.
     pub fn begin_extension(&mut self, ttl: Ttl, now: Moment) -> Option<Moment> {
         self.longest_ttl = self.longest_ttl.max(ttl);
+        self.extended_until = self.extended_until.max(now + ttl.as_duration());
+        self.restore.begin_round(now);
         self.deadline(now)
     }
 
@@ -521,6 +548,7 @@ impl LeaseState {
         now: Moment,
     ) {
         self.end_if_lost(now);
+        self.restore.handle_vote(node, sent_at, vote, self.quorum);
         match vote {
             Vote::Granted => self.count_grant(node, sent_at, sent_at, ttl),
             Vote::Denied => {

@@ -41,6 +41,17 @@ impl Token {
         Self([value, ":"].concat().into())
     }
 
+    /// Whether this token and `other` may identify the same lock. Either may be only a
+    /// [`value_prefix`](Self::value_prefix).
+    pub fn may_be_same_lock(&self, other: &Self) -> bool {
+        self == other || self.has_value(other) || other.has_value(self)
+    }
+
+    fn has_value(&self, prefix: &Self) -> bool {
+        let random = self.0.strip_prefix(prefix.as_str());
+        random.is_some_and(|random| random.len() == uuid::fmt::Simple::LENGTH)
+    }
+
     /// Recreates a token from its stored text.
     pub fn from_stored(text: &str) -> Self {
         Self(text.into())

@@ -132,7 +132,9 @@ fn a_lock_is_held_from_its_quorum_to_its_release() {
     // The reply to an earlier renewal arrives between the replies to the releases.
     hold.handle_renewed(NodeId(0), at(190), Vote::Granted, at(201));
     assert_eq!(hold.poll_end(at(2000)), None, "it ends once");
-    let is_restored = hold.try_begin_restore(NodeId(0), Epoch::FIRST, at(201));
+    let is_restored = hold
+        .try_begin_restore(NodeId(0), Epoch::FIRST, at(201))
+        .is_some();
     assert!(!is_restored, "it is over");
     assert_eq!(hold.releases(), [], "once");
 }
@@ -221,7 +223,10 @@ fn renewer_renews_the_lease_and_restores_lost_keys() {
     assert_eq!(answer(2, Vote::Denied), nodes([]));
     assert_eq!(answer(0, Vote::Granted), nodes([]));
     assert_eq!(answer(1, Vote::Granted), nodes([2]), "node 2 lacks it");
-    assert!(hold.try_begin_restore(NodeId(2), Epoch::FIRST, now));
+    assert!(
+        hold.try_begin_restore(NodeId(2), Epoch::FIRST, now)
+            .is_some()
+    );
     assert_eq!(hold.deadline(now), Some(due + Duration::from_millis(988)));
 }
 
@@ -327,8 +332,11 @@ fn a_grant_stays_in_the_quorum_until_its_deadline_if_its_node_loses_state() {
     assert_eq!(hold.last_vote(NodeId(1), at(501)), Vote::Denied);
     assert_eq!(hold.clone().poll_end(at(988)), Some(EndReason::Denied));
     // The node's key is restored, and then removed by hand.
-    assert!(hold.try_begin_restore(NodeId(1), Epoch::FIRST, at(510)));
-    hold.handle_restored(NodeId(1), at(510), Vote::Granted, at(511));
+    assert!(
+        hold.try_begin_restore(NodeId(1), Epoch::FIRST, at(510))
+            .is_some()
+    );
+    hold.handle_restored(NodeId(1), at(510), TTL, Vote::Granted, at(511));
     assert_eq!(hold.deadline(at(512)), Some(at(1488)));
     hold.handle_state_loss(NodeId(1), at(400));
     hold.extended(1, 520, 521, Vote::Denied);
@@ -380,8 +388,8 @@ fn release_goes_to_every_node_that_may_have_the_key() {
 fn restored(epoch: Epoch, vote: Vote) -> LeaseState {
     let mut hold = held();
     hold.extended(2, 500, 501, Vote::Denied);
-    assert!(hold.try_begin_restore(NodeId(2), epoch, at(510)));
-    hold.handle_restored(NodeId(2), at(510), vote, at(511));
+    assert!(hold.try_begin_restore(NodeId(2), epoch, at(510)).is_some());
+    hold.handle_restored(NodeId(2), at(510), TTL, vote, at(511));
     hold
 }
 
@@ -396,13 +404,45 @@ fn a_restored_key_joins_the_quorum_only_once_its_node_confirms_it() {
 }
 
 #[test]
+fn a_denied_acquisition_is_restored_until_the_deadline_or_a_pending_extension() {
+    let mut hold = asked(3, FenceProposal::Off);
+    hold.handle_acquire_reply(NodeId(2), Vote::Denied, RaiseOutcome::NoToken, at(1));
+    hold.granted(0, RaiseOutcome::NoToken);
+    hold.granted(1, RaiseOutcome::NoToken);
+    assert_eq!(hold.next_step(at(1)), AttemptStep::Held);
+    assert_eq!(hold.next_check(at(1)), at(20));
+    assert_eq!(hold.nodes_to_restore(at(20)), nodes([2]));
+    let ttl = hold.try_begin_restore(NodeId(2), Epoch::FIRST, at(20));
+    assert_eq!(ttl, Some(Ttl::from_millis(980)));
+    hold.handle_restored(NodeId(2), at(20), TTL, Vote::Denied, at(21));
+    assert_eq!(hold.next_check(at(21)), at(40));
+    hold.begin_extension(Ttl::from_millis(5000), at(30));
+    let ttl = hold.try_begin_restore(NodeId(2), Epoch::FIRST, at(40));
+    assert_eq!(ttl, Some(Ttl::from_millis(4990)));
+}
+
+#[test]
+fn a_denied_extension_is_restored_once_a_quorum_has_confirmed_it() {
+    let mut hold = held();
+    hold.begin_extension(TTL, at(500));
+    hold.extended(2, 500, 501, Vote::Denied);
+    hold.extended(0, 500, 501, Vote::Granted);
+    assert_eq!(hold.nodes_to_restore(at(520)), NodeSet::EMPTY);
+    hold.extended(1, 500, 570, Vote::Granted);
+    assert_eq!(hold.nodes_to_restore(at(570)), nodes([2]));
+}
+
+#[test]
 fn keys_restored_after_the_deadline_do_not_revive_the_lock() {
     let mut hold = held();
     for node in [0, 1, 2].map(NodeId) {
-        assert!(hold.try_begin_restore(node, Epoch::FIRST, at(980)));
+        assert!(
+            hold.try_begin_restore(node, Epoch::FIRST, at(980))
+                .is_some()
+        );
     }
     for node in [0, 1, 2].map(NodeId) {
-        hold.handle_restored(node, at(980), Vote::Granted, at(990));
+        hold.handle_restored(node, at(980), TTL, Vote::Granted, at(990));
     }
     assert_eq!(hold.deadline(at(991)), None);
 }

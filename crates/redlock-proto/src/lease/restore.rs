@@ -1,0 +1,138 @@
+//! The restore after an acquisition or an extension: once a quorum has confirmed a lock, its key is
+//! set again on each node that has denied. Without that, a lock could only lose nodes, until the
+//! failure of one more would end it.
+//!
+//! [`RestoreState`] decides this for a lease, and [`RestoreTable`](crate::RestoreTable) for a lock
+//! without one. An automatic renewal restores keys too: see [`RenewalState`](crate::RenewalState).
+
+use std::time::Duration;
+
+use crate::types::{Moment, NodeId};
+use crate::{NodeSet, Quorum, Vote};
+
+/// For how long after the start of a round its quorum justifies a restore. The confirmation is
+/// older than any release or `break` by another client, which a later restore would undo.
+pub const RESTORE_WINDOW: Duration = Duration::from_secs(1);
+
+/// The maximum number of restores in flight, for leases and for other locks each. A further restore
+/// is dropped, and the lock's next renewal or extension repeats it.
+pub const RESTORES_MAX: usize = 4096;
+
+/// The time that a rival attempt gets to roll back. Most short leases have ended by then, and need
+/// no restore.
+pub(crate) const RESTORE_DELAY: Duration = Duration::from_millis(20);
+
+/// A denied restore is retried if it was sent within this time from the start of its round. A key
+/// that stays for longer does not belong to a failed attempt.
+const RETRY_WINDOW: Duration = Duration::from_millis(250);
+
+/// Returns when to retry a restore that was sent at `sent_at` and denied; `None` to give up. The
+/// time since `round_start` doubles with each try, so a near node gets at most six tries, and a slow
+/// node fewer.
+pub fn restore_retry_time(round_start: Moment, sent_at: Moment) -> Option<Moment> {
+    let elapsed = round_start.until(sent_at);
+    (elapsed < RETRY_WINDOW).then(|| sent_at + elapsed.max(RESTORE_DELAY))
+}
+
+/// The restores that follow the acquisition and the extensions of one lease.
+#[derive(Clone, Debug)]
+#[cfg_attr(test, derive(PartialEq, Eq, Hash))]
+pub(crate) struct RestoreState {
+    /// The start of the latest round, whose votes are in `granted` and `denied`.
+    round_start: Moment,
+    granted: NodeSet,
+    denied: NodeSet,
+    /// The start of the latest round that a quorum has confirmed.
+    confirmed: Option<Moment>,
+    /// The nodes that get a restore at `due_at`.
+    missing: NodeSet,
+    due_at: Moment,
+}
+
+impl RestoreState {
+    /// Creates the state for an acquire round that begins `now`.
+    pub(crate) fn new(now: Moment) -> Self {
+        Self {
+            round_start: now,
+            granted: NodeSet::EMPTY,
+            denied: NodeSet::EMPTY,
+            confirmed: None,
+            missing: NodeSet::EMPTY,
+            due_at: Moment::NEVER,
+        }
+    }
+
+    /// Begins the round of an extension. The restores of earlier rounds stay due, or a holder that
+    /// extends faster than a distant node replies would never restore it.
+    pub(crate) fn begin_round(&mut self, now: Moment) {
+        self.round_start = now;
+        self.granted = NodeSet::EMPTY;
+        self.denied = NodeSet::EMPTY;
+    }
+
+    /// Handles the vote of `node` on a command that was queued after `sent_at`.
+    pub(crate) fn handle_vote(
+        &mut self,
+        node: NodeId,
+        sent_at: Moment,
+        vote: Vote,
+        quorum: Quorum,
+    ) {
+        let is_latest_round = sent_at == self.round_start;
+        match vote {
+            Vote::Granted => {
+                self.missing.remove(node);
+                if is_latest_round {
+                    self.granted.insert(node);
+                }
+            }
+            Vote::Denied if is_latest_round => self.denied.insert(node),
+            Vote::Denied if Some(sent_at) <= self.confirmed => {
+                self.schedule(node, sent_at + RESTORE_DELAY);
+            }
+            Vote::Denied | Vote::Unknown => {}
+        }
+        if quorum.is_met_by(self.granted) {
+            self.confirmed = Some(self.round_start);
+            for node in std::mem::take(&mut self.denied).iter() {
+                self.schedule(node, self.round_start + RESTORE_DELAY);
+            }
+        }
+    }
+
+    /// Handles the denial of a restore that was queued after `sent_at`.
+    pub(crate) fn handle_restore_denied(&mut self, node: NodeId, sent_at: Moment) {
+        if let Some(at) = self
+            .confirmed
+            .and_then(|at| restore_retry_time(at, sent_at))
+        {
+            self.schedule(node, at);
+        }
+    }
+
+    fn schedule(&mut self, node: NodeId, at: Moment) {
+        self.missing.insert(node);
+        self.due_at = self.due_at.min(at);
+    }
+
+    /// Returns when [`take_due`](Self::take_due) may have work.
+    pub(crate) fn due_at(&self) -> Moment {
+        self.due_at
+    }
+
+    /// Returns the nodes that get a restore now.
+    pub(crate) fn take_due(&mut self, now: Moment) -> NodeSet {
+        if now < self.due_at {
+            return NodeSet::EMPTY;
+        }
+        self.due_at = Moment::NEVER;
+        let missing = std::mem::take(&mut self.missing);
+        match self.confirmed {
+            Some(at) if now < at + RESTORE_WINDOW => missing,
+            Some(_) | None => NodeSet::EMPTY,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
