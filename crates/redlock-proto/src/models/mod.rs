@@ -15,6 +15,7 @@ mod liveness;
 mod membership;
 mod restart_guard;
 mod side_connection;
+mod token_lock;
 
 use std::fmt::Debug;
 use std::hash::Hash;
