@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::Quorum;
-use crate::types::QuarantineCause;
+use crate::types::{NodeId, QuarantineCause};
 
 pub use advice::FailureCause;
 pub use node::{NodeFailure, TlsCause};
@@ -34,6 +34,11 @@ const RETRY_AFTER_OUTAGE: Duration = Duration::from_secs(5);
 const NEW_NODES_HINT: &str = "; call `Redlock::ready` to wait until the quarantine is over; only in \
     tests, set `dangerous_no_locks_on_new_nodes` for a server that the test starts or flushes (in \
     production it lets two clients hold one lock)";
+
+/// The remedy for a token lock that is denied although it has no known holder.
+const LEFTOVER_KEYS_HINT: &str = "; enough nodes have answered, but other keys deny the lock: if \
+    they are leftover keys of earlier locks, `redlock inspect` shows them, and `redlock break` \
+    removes them";
 
 /// One node's vote in one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -133,6 +138,19 @@ impl Votes {
         });
         if may_be_new && self.quarantine().is_some() {
             NEW_NODES_HINT
+        } else {
+            ""
+        }
+    }
+
+    /// Returns [`LEFTOVER_KEYS_HINT`] if denials, and not failed nodes, prevent a quorum. Returns an
+    /// empty text otherwise.
+    fn leftover_keys_hint(&self) -> &'static str {
+        let has_failed =
+            |node: &NodeId| matches!(self.nodes.get(node.0), Some((_, NodeVote::Unknown(_))));
+        let failed = self.quorum.all_nodes().iter().filter(has_failed).collect();
+        if self.denials().next().is_some() && self.quorum.is_met_without(failed) {
+            LEFTOVER_KEYS_HINT
         } else {
             ""
         }
@@ -261,9 +279,10 @@ pub enum LockError {
     /// [`try_lock`](crate::Redlock::try_lock) until their quarantine is over: wait for that with
     /// [`ready`](crate::Redlock::ready).
     #[error(
-        "no quorum for {resource:?}: {} must answer ({votes}){}",
+        "no quorum for {resource:?}: {} must answer ({votes}){}{}",
         votes.quorum,
-        votes.new_nodes_hint()
+        votes.new_nodes_hint(),
+        votes.leftover_keys_hint()
     )]
     NoQuorum {
         /// The resource.

@@ -1,5 +1,7 @@
 //! Execution of lock commands on the quorum of nodes.
 
+mod unknown_holder;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -186,13 +188,19 @@ impl LockHandle {
             let left = until.saturating_duration_since(now());
             let is_delete = matches!(command, "DEL" | "UNLINK");
             if left.is_zero() {
-                let found = self.read_holder().await?;
                 let is_own = |held: &HeldLock| match &held.owner {
                     LockIdentity::Token(found) => {
                         *found == token || self.was_acquired_by_this_host(found)
                     }
                     LockIdentity::ByValue | LockIdentity::Foreign => false,
                 };
+                let state = self.query_holder().await?;
+                if state == LockState::Unknown {
+                    return self
+                        .run_without_known_holder(is_own, |draft| draft.run_command(request))
+                        .await;
+                }
+                let found = self.held_lock_from_state(state)?;
                 let own = found.as_ref().filter(|held| is_own(held));
                 if found.is_some() && own.is_none() {
                     warn_rate_limited(
@@ -246,7 +254,7 @@ impl LockHandle {
     /// # Errors
     ///
     /// A command was refused, or too few nodes replied. Nothing was changed, except that a release
-    /// may continue in the background.
+    /// or a new TTL may still take effect.
     pub(crate) async fn run_transaction(
         &self,
         guesses: &[Option<HeldLock>],
@@ -267,7 +275,11 @@ impl LockHandle {
         }
         for _ in 0..TRIES_MAX {
             let started_at = now();
-            let found = self.read_holder().await?;
+            let state = self.query_holder().await?;
+            if state == LockState::Unknown {
+                return self.run_without_known_holder(|_| true, run).await;
+            }
+            let found = self.held_lock_from_state(state)?;
             if let Some(reply) = self
                 .try_transaction(found.as_ref(), started_at, &run)
                 .await?
@@ -371,13 +383,29 @@ impl LockHandle {
                 self.update_last_lock_expiry(held, ttl);
                 Ok(is_ours)
             }
-            Err(ExtendError::Lost { .. }) => Ok(false),
+            Err(ExtendError::Lost { .. }) => self.check_not_rolled_back(held).await.map(|()| false),
             Err(ExtendError::NoQuorum { votes, .. }) => Err(Refusal::Outage(format!(
                 "too few nodes answered to extend {:?} ({votes})",
                 self.name
             ))),
             Err(error) => Err(Refusal::UnsupportedOnQuorum(error.to_string())),
         }
+    }
+
+    /// Fails if the nodes still show the token of `held`, although they have just refused to extend
+    /// it. That happens if too many of them do not count for this lock.
+    async fn check_not_rolled_back(&self, held: &HeldLock) -> Result<(), Refusal> {
+        if let LockIdentity::Token(_) = held.owner
+            && let Ok(Some(found)) = self.read_holder().await
+            && found.owner == held.owner
+        {
+            return Err(Refusal::Outage(format!(
+                "the TTL of {:?} cannot be changed, because too many nodes have loaded older data \
+                 since the lock was acquired: release it, and acquire it again",
+                self.name
+            )));
+        }
+        Ok(())
     }
 
     /// Records the new expiry after a TTL change. Without this, a `DEL` after the old expiry would
@@ -499,7 +527,14 @@ impl LockHandle {
                 Refusal::Outage(error.to_string())
             }
             Ok(Err(error)) => return Err(Refusal::UnsupportedOnQuorum(error.to_string())),
-            Err(outage) => outage,
+            // An attempt is also retried for as long as keys without a holder deny it.
+            Err(_) => Refusal::Outage(format!(
+                "no quorum for {:?} within {:?}. Either too few nodes answered: run `redlock \
+                 doctor` for details. Or leftover keys of earlier locks block this name: `redlock \
+                 inspect` shows them, and `redlock break` removes them",
+                self.name,
+                self.backend().timeout
+            )),
         };
         *last_outcome = found(now(), Err(outage.clone()));
         // A hung node may still set the key later, so track the lock as not confirmed released.
@@ -513,18 +548,30 @@ impl LockHandle {
     ///
     /// The result depends on nodes that do not reply.
     pub(crate) async fn read_holder(&self) -> Result<Option<HeldLock>, Refusal> {
-        match self.with_timeout(self.lock.holder()).await? {
+        self.held_lock_from_state(self.query_holder().await?)
+    }
+
+    async fn query_holder(&self) -> Result<LockState, Refusal> {
+        self.with_timeout(self.lock.holder()).await
+    }
+
+    fn held_lock_from_state(&self, state: LockState) -> Result<Option<HeldLock>, Refusal> {
+        match state {
             LockState::NotHeld => Ok(None),
             LockState::Held(holder) => Ok(Some(self.held_lock_from_holder(&holder))),
             LockState::HeldByReaders(readers) => {
                 Ok(readers.first().map(|one| self.held_lock_from_holder(one)))
             }
-            LockState::Unknown | _ => Err(Refusal::Outage(format!(
-                "the holder of {:?} is unknown, because too few nodes answered: run `redlock \
-                 doctor` for details",
-                self.name
-            ))),
+            LockState::Unknown | _ => Err(self.unknown_holder_refusal()),
         }
+    }
+
+    fn unknown_holder_refusal(&self) -> Refusal {
+        Refusal::Outage(format!(
+            "the holder of {:?} is unknown, because too few nodes answered: run `redlock doctor` \
+             for details",
+            self.name
+        ))
     }
 
     fn held_lock_from_holder(&self, holder: &Holder) -> HeldLock {

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod differences;
+mod node_failures;
 
 use std::collections::BTreeSet;
 use std::future::pending;
