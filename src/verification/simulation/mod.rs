@@ -45,6 +45,7 @@ mod outcome;
 mod overload_scenarios;
 mod quarantine_oracle;
 mod reconnect_scenarios;
+mod redundancy;
 mod revived_key_oracle;
 mod rolling_restarts;
 mod safety_oracle;
@@ -352,7 +353,11 @@ async fn check_invariants_periodically(world: Arc<World>) {
                 oracle.report_violation(&text);
             }
         }
-        let back = revivals.find_revived_keys(keys, |owner| oracle.is_key_allowed(owner));
+        let back = revivals.find_revived_keys(
+            keys,
+            |owner| oracle.may_key_come_back(owner),
+            |owner| oracle.use_restore(owner),
+        );
         back.iter().for_each(|text| oracle.report_violation(text));
     }
 }

@@ -1,5 +1,6 @@
 //! The oracle for revived keys: a key must not reappear on a server after its lease has ended and
-//! the key was gone. No client would remove such a key before its TTL has passed.
+//! the key was gone. No client would remove such a key before its TTL has passed. A lock without a
+//! lease may regain only as many keys as its confirmed extensions, or its `leave`, can restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,11 +26,13 @@ struct KeyHistory {
 impl RevivalOracle {
     /// Returns a violation for each token whose key has reappeared, unless `may_come_back` allows
     /// that for the token. `keys` lists the current keys of all servers, as (server, lock name,
-    /// token).
+    /// token). `use_restore` excuses one key that has reappeared, if a confirmed round of that token
+    /// still has a restore left.
     pub(super) fn find_revived_keys(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
         may_come_back: impl Fn(&str) -> bool,
+        use_restore: impl Fn(&str) -> bool,
     ) -> Vec<String> {
         let mut present: BTreeMap<String, BTreeSet<KeyLocation>> = BTreeMap::new();
         for (server, lock, owner) in keys {
@@ -38,13 +41,13 @@ impl RevivalOracle {
         let mut violations = Vec::new();
         for (owner, known) in &mut self.0 {
             let now = present.remove(owner).unwrap_or_default();
-            let revived = now
+            let mut revived = now
                 .intersection(&known.ever_seen)
-                .find(|place| !known.last_seen.contains(place));
+                .filter(|place| !known.last_seen.contains(place));
             let is_over = !may_come_back(owner);
-            if let Some((server, lock)) = revived
-                && is_over
+            if is_over
                 && known.was_over
+                && let Some((server, lock)) = revived.find(|_| !use_restore(owner))
             {
                 violations.push(format!(
                     "server {server} has {lock} of {owner} again, whose lease is over"

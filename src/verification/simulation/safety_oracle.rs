@@ -13,7 +13,7 @@ use super::outcome::Outcome;
 use crate::lease::SharedLease;
 use crate::lock::Guard;
 use crate::protocol::ANNOUNCED_TTL_MAX;
-use crate::types::Moment;
+use crate::types::{LockValue, Moment};
 
 /// How late a running holder may be notified of the end of its lease. Timers are exact to a
 /// millisecond, but they follow the simulation's true time. The client's clock drifts from true
@@ -61,6 +61,8 @@ struct OracleState {
     tolerated_tokens: BTreeSet<String>,
     terminated_owners: Vec<String>,
     unrenewed: Vec<UnrenewedLock>,
+    /// For the random part of each token, how many keys its confirmed rounds may still restore.
+    restores_left: BTreeMap<String, usize>,
     liveness: LivenessOracle,
     outcome: Outcome,
 }
@@ -71,6 +73,8 @@ struct UnrenewedLock {
     token: String,
     since: Duration,
     until: Duration,
+    /// Whether a release or a `shorten` has begun, which may undo any later extension.
+    is_ending: bool,
 }
 
 /// The fencing tokens of a resource, each with the time it was issued and the kind of the lock.
@@ -298,21 +302,25 @@ impl Oracle {
         }
     }
 
-    /// Records a lock that is not renewed. No other client may hold `resource` for `lasts` from
-    /// now.
+    /// Records that a lock that is not renewed was acquired or extended. No other client may hold
+    /// `resource` for `lasts` from now.
     pub(super) fn track_unrenewed_lock(&self, resource: &str, token: &str, lasts: Duration) {
         let now = self.time.now();
-        // Allow for the drift of the nodes' clocks.
-        let lasts = lasts
-            .mul_f64(0.98)
-            .saturating_sub(Duration::from_millis(50));
+        let lasts = without_drift(lasts);
         let mut seen = self.state.lock().unwrap();
+        if seen
+            .unrenewed
+            .iter()
+            .any(|it| it.token == token && it.is_ending)
+        {
+            return;
+        }
         let text = format!("{token} has {resource} for {lasts:?}, and nobody renews it");
         seen.log(now, &text);
-        seen.tolerated_tokens.insert(token.to_owned());
         let mut others = seen.unrenewed.iter();
         let beside = others.find(|other| {
             other.resource == resource
+                && other.token != token
                 && now < other.until
                 && !self.is_exempt_from_exclusion(other.since, &other.token)
         });
@@ -325,15 +333,46 @@ impl Oracle {
             token: token.to_owned(),
             since: now,
             until: now + lasts,
+            is_ending: false,
         });
         drop(seen);
         self.check_leases();
     }
 
-    /// Stops tracking the unrenewed lock with this token, which is about to be released.
-    pub(super) fn untrack_unrenewed_lock(&self, token: &str) {
+    /// Records that the unrenewed lock with this token is about to be released, or shortened to
+    /// `lasts`.
+    pub(super) fn end_unrenewed_lock(&self, token: &str, lasts: Duration) {
+        let until = self.time.now() + without_drift(lasts);
         let mut seen = self.state.lock().unwrap();
-        seen.unrenewed.retain(|left| left.token != token);
+        for lock in seen.unrenewed.iter_mut().filter(|it| it.token == token) {
+            lock.until = lock.until.min(until);
+            lock.is_ending = true;
+        }
+    }
+
+    /// Returns the resource and the token of the latest token lock that any client has acquired or
+    /// extended.
+    pub(super) fn latest_token_lock(&self) -> Option<(String, String)> {
+        let seen = self.state.lock().unwrap();
+        let has_value = |token: &str| LockValue::new(token.as_bytes()).custom_value().is_some();
+        let lock = seen.unrenewed.iter().rfind(|it| has_value(&it.token))?;
+        Some((lock.resource.clone(), lock.token.clone()))
+    }
+
+    /// Records that a quorum has confirmed a lock without a lease, so that the nodes outside that
+    /// quorum may get its key.
+    pub(super) fn allow_restores(&self, token: &str, nodes: usize) {
+        let restores = &mut self.state.lock().unwrap().restores_left;
+        *restores.entry(random_part(token).to_owned()).or_default() += nodes;
+    }
+
+    /// Uses up one of the restores that [`Self::allow_restores`] has allowed, if one is left.
+    pub(super) fn use_restore(&self, token: &str) -> bool {
+        let restores = &mut self.state.lock().unwrap().restores_left;
+        let left = restores
+            .get_mut(random_part(token))
+            .filter(|left| **left > 0);
+        left.map(|left| *left -= 1).is_some()
     }
 
     /// Returns the time at which the last unrenewed lock expires.
@@ -363,9 +402,16 @@ impl Oracle {
         self.state.lock().unwrap().tolerated_tokens.insert(token);
     }
 
-    /// Returns whether a key with this token may exist: its lease is held, its process was
-    /// terminated early, or the token was passed to [`Self::tolerate_leftover_key`].
+    /// Returns whether a key with this token may exist: it belongs to an unrenewed lock, or it
+    /// [may come back](Self::may_key_come_back).
     pub(super) fn is_key_allowed(&self, token: &str) -> bool {
+        let is_meant = |lock: &UnrenewedLock| lock.token == token;
+        self.may_key_come_back(token) || self.state.lock().unwrap().unrenewed.iter().any(is_meant)
+    }
+
+    /// Returns whether a key with this token may be set at any time: its lease is held, its process
+    /// was terminated early, or the token was passed to [`Self::tolerate_leftover_key`].
+    pub(super) fn may_key_come_back(&self, token: &str) -> bool {
         let seen = self.state.lock().unwrap();
         seen.tolerated_tokens.contains(token)
             || seen.held.values().any(|held| held.token == token)
@@ -395,6 +441,18 @@ impl Oracle {
     pub(super) fn take_outcome(&self) -> Outcome {
         std::mem::take(&mut self.state.lock().unwrap().outcome)
     }
+}
+
+/// Allows for the drift of the nodes' clocks.
+fn without_drift(lasts: Duration) -> Duration {
+    lasts
+        .mul_f64(0.98)
+        .saturating_sub(Duration::from_millis(50))
+}
+
+/// Returns the part of a token that `leave` does not change.
+fn random_part(token: &str) -> &str {
+    token.rsplit_once(':').map_or(token, |(_, random)| random)
 }
 
 impl OracleState {

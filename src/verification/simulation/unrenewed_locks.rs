@@ -8,11 +8,14 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::RESOURCES;
 use super::workload::Session;
+use crate::types::LockValue;
 
 /// The share of runs with unrenewed locks.
 pub(super) const UNRENEWED_SHARE: f64 = 0.15;
 /// The longest pause between two unrenewed locks of one process.
 const PAUSE_MAX_MS: u64 = 3000;
+/// The maximum number of calls that follow the acquisition of a token lock.
+const CALLS_MAX: usize = 3;
 /// How long a key may outlive its promised duration, because of clock drift and reply latency.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 
@@ -28,10 +31,14 @@ pub(super) async fn run_workload(session: &Session<'_>, seed: u64) {
         let longest = session.max_ttl * 9 / 10;
         let lasts = random.random_range(session.world.lease_lengths.shortest_ttl..=longest);
         let lasts = Duration::from_millis(lasts);
-        if random.random_bool(0.5) {
-            acquire_token_lock(session, name, lasts, &mut random).await;
-        } else {
-            acquire_and_leave(session, name, lasts).await;
+        match (
+            random.random_range(0..5),
+            session.world.oracle.latest_token_lock(),
+        ) {
+            (0 | 1, _) => acquire_and_leave(session, name, lasts).await,
+            // The lock is usually another client's.
+            (2, Some((name, token))) => call(session, &name, &token, lasts, &mut random).await,
+            _ => acquire_token_lock(session, name, lasts, &mut random).await,
         }
     }
     let time = session.world.network.time();
@@ -47,17 +54,68 @@ async fn acquire_token_lock(
 ) {
     let oracle = &session.world.oracle;
     let lock = session.redlock.token_lock(name).unwrap();
-    let taken = match lock.take(&session.process.owner_label(), lasts).await {
+    // The value is unique, so that the oracle knows which lock a call by value means.
+    let value = format!(
+        "{}:{}",
+        session.process.owner_label(),
+        random.random::<u32>()
+    );
+    let taken = match lock.take(&value, lasts).await {
         Ok(taking) => taking.token,
         Err(error) => return oracle.log(&format!("no {name} by token: {error}")),
     };
     oracle.track_unrenewed_lock(name, &taken, lasts);
-    if random.random_bool(0.4) {
-        tokio::time::sleep(lasts.mul_f64(random.random_range(0.0..1.0))).await;
-        oracle.untrack_unrenewed_lock(&taken);
-        let released = lock.release(&taken).await;
-        oracle.log(&format!("{taken} is released: {released:?}"));
+    for _ in 0..random.random_range(0..=CALLS_MAX) {
+        // Some calls come after the expiry.
+        tokio::time::sleep(lasts.mul_f64(random.random_range(0.0..1.5))).await;
+        call(session, name, &taken, lasts, random).await;
+        if !session.is_in_fault_phase() {
+            break;
+        }
     }
+}
+
+/// Extends, shortens or releases a token lock, by its token or by its value.
+async fn call(
+    session: &Session<'_>,
+    name: &str,
+    token: &str,
+    lasts: Duration,
+    random: &mut StdRng,
+) {
+    let oracle = &session.world.oracle;
+    let lock = session.redlock.token_lock(name).unwrap();
+    let stored = LockValue::new(token.as_bytes());
+    let value = stored.custom_value().unwrap();
+    let (action, result) = match random.random_range(0..7) {
+        0 | 1 => ("extended", lock.extend(token, lasts).await),
+        2 | 3 => (
+            "extended by value",
+            lock.extend_of_value(value, lasts).await,
+        ),
+        4 => {
+            oracle.end_unrenewed_lock(token, lasts / 10);
+            ("shortened", lock.shorten(token, lasts / 10).await)
+        }
+        draw => {
+            oracle.end_unrenewed_lock(token, Duration::ZERO);
+            let released = match draw {
+                5 => lock.release(token).await,
+                _ => lock.release_of_value(value).await,
+            };
+            return oracle.log(&format!("{token} is released: {released:?}"));
+        }
+    };
+    oracle.log(&format!("{token} is {action}: {result:?}"));
+    oracle.with_outcome(|outcome| outcome.add_to_counter(format!("token locks {action}"), 1));
+    if result.is_ok() {
+        oracle.allow_restores(token, nodes_beyond_quorum(session));
+        oracle.track_unrenewed_lock(name, token, lasts);
+    }
+}
+
+fn nodes_beyond_quorum(session: &Session<'_>) -> usize {
+    session.redlock.nodes().len() - session.redlock.quorum()
 }
 
 async fn acquire_and_leave(session: &Session<'_>, name: &str, lasts: Duration) {
@@ -72,6 +130,7 @@ async fn acquire_and_leave(session: &Session<'_>, name: &str, lasts: Duration) {
     oracle.tolerate_leftover_key(token.clone());
     match guard.leave(lasts).await {
         Ok(()) => {
+            oracle.allow_restores(&token, nodes_beyond_quorum(session));
             oracle.track_unrenewed_lock(
                 name,
                 &token,

@@ -1,0 +1,141 @@
+//! Token locks on nodes that have loaded older data, or have missed a `shorten`.
+
+use redlock_sim::Data;
+use tokio::time::sleep;
+
+use super::{FAR_DELAY, HOUR, RESTORE_PAUSE, SECOND, Site, check_all_layouts};
+use crate::{ExtendError, Released};
+
+const VALUE: &str = "holder";
+
+/// Stops as many nodes after the first as the layout tolerates.
+fn stop_minority(site: &Site) {
+    let servers = site.fleet.network.servers();
+    servers[1..=servers.len() / 2]
+        .iter()
+        .for_each(|server| server.crash());
+}
+
+/// The first node loads a snapshot with a released lock. The bug: that node never counted for an
+/// extension by value again, not even for later locks.
+#[test]
+fn a_rolled_back_node_counts_by_value_only_for_later_locks() {
+    check_all_layouts(async |site| {
+        let servers = site.fleet.network.servers();
+        let [old, new] = ["old", "new"].map(|name| site.client.token_lock(name).unwrap());
+        let _ = old.take(VALUE, HOUR).await.unwrap();
+        sleep(FAR_DELAY).await;
+        let backup = servers[0].with(|server| server.snapshot());
+        sleep(RESTORE_PAUSE).await;
+        servers[0].crash();
+        servers[0].restart(Data::Saved(backup));
+        sleep(SECOND * 5).await;
+        site.wait_until_all_nodes_vote().await;
+        let _ = new.take(VALUE, SECOND * 10).await.unwrap();
+        sleep(SECOND).await;
+        stop_minority(site);
+        assert_eq!(new.extend_of_value(VALUE, HOUR).await, Ok(()));
+        let extended = old.extend_of_value(VALUE, HOUR).await;
+        assert!(
+            matches!(extended, Err(ExtendError::NoQuorum { .. })),
+            "{extended:?}"
+        );
+        Vec::new()
+    });
+}
+
+/// The first node misses the `shorten`. The lock is then extended by another client, and must keep
+/// that node.
+#[test]
+fn a_missed_shorten_removes_no_key_of_a_lock_that_was_extended_since() {
+    check_all_layouts(async |site| {
+        let first = &site.fleet.network.servers()[0];
+        let lock = site.client.token_lock("job").unwrap();
+        let token = lock.take(VALUE, HOUR).await.unwrap().token;
+        sleep(FAR_DELAY).await;
+        first.crash();
+        lock.shorten(&token, SECOND).await.unwrap();
+        let elsewhere = site.other.token_lock("job").unwrap();
+        elsewhere.extend(&token, HOUR).await.unwrap();
+        sleep(SECOND * 3).await;
+        first.restart(Data::Kept);
+        sleep(RESTORE_PAUSE).await;
+        stop_minority(site);
+        assert_eq!(elsewhere.release(&token).await, Ok(Released::InTime));
+        Vec::new()
+    });
+}
+
+/// The lock has a bare quorum. One of its nodes misses the `shorten`, which therefore fails, while
+/// the nodes without the key are in quarantine. The holder is unknown until that has ended.
+#[test]
+fn a_failed_shorten_is_completed_once_the_lock_is_known_to_be_free() {
+    check_all_layouts(async |site| {
+        let servers = site.fleet.network.servers();
+        let lock = site.client.token_lock("job").unwrap();
+        let token = lock.take(VALUE, HOUR).await.unwrap().token;
+        sleep(FAR_DELAY * 2).await;
+        for server in &servers[servers.len() / 2 + 1..] {
+            server.crash();
+            server.restart(Data::Wiped);
+        }
+        sleep(SECOND * 3).await;
+        servers[0].crash();
+        let shortened = lock.shorten(&token, SECOND).await;
+        assert!(
+            matches!(shortened, Err(ExtendError::NoQuorum { .. })),
+            "{shortened:?}"
+        );
+        sleep(SECOND * 3).await;
+        servers[0].restart(Data::Kept);
+        sleep(SECOND * 10).await;
+        assert_eq!(site.nodes_with_key("job"), [0]);
+        sleep(SECOND * 30).await;
+        site.find_leftover("job").into_iter().collect()
+    });
+}
+
+#[test]
+fn shutdown_does_not_await_a_missed_shorten_and_ends_its_task() {
+    check_all_layouts(async |site| {
+        let lock = site.client.token_lock("job").unwrap();
+        let token = lock.take(VALUE, HOUR).await.unwrap().token;
+        let tasks = &site.client.coordinator.missed_shortens;
+        let unused = tasks.available_permits();
+        lock.shorten(&token, HOUR / 2).await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(
+            tasks.available_permits(),
+            unused,
+            "all nodes have confirmed"
+        );
+        site.fleet.network.servers()[0].crash();
+        lock.shorten(&token, HOUR / 4).await.unwrap();
+        assert_eq!(tasks.available_permits(), unused - 1);
+        let began = site.fleet.time.now();
+        site.client.shutdown().await;
+        assert!(site.fleet.time.now() - began < SECOND);
+        sleep(FAR_DELAY).await;
+        assert_eq!(tasks.available_permits(), unused);
+        Vec::new()
+    });
+}
+
+#[test]
+fn a_name_that_leftover_keys_block_is_refused_with_the_remedy() {
+    check_all_layouts(async |site| {
+        let servers = site.fleet.network.servers();
+        let lock = site.client.token_lock("job").unwrap();
+        // Two locks keep their keys on a minority each.
+        let half = servers.len() / 2;
+        for lost in [half..servers.len(), 2 * half..servers.len()] {
+            let _ = lock.take(VALUE, HOUR).await.unwrap();
+            sleep(FAR_DELAY * 2).await;
+            servers[lost]
+                .iter()
+                .for_each(|it| it.delete_keys(&["job".to_owned()]));
+        }
+        let error = lock.take(VALUE, HOUR).await.unwrap_err().to_string();
+        Vec::from_iter((!error.contains("`redlock break`")).then_some(error))
+    });
+}
