@@ -87,7 +87,7 @@ pub struct NodeStats {
     /// The node's replies to renewals. A request that renews several leases counts once for each
     /// lease.
     pub renewals: Renewals,
-    /// The number of lock keys that the client has set again because the node had lost them.
+    /// The number of lock keys that the client has set again because the node lacked them.
     pub restored: u64,
     /// The deprecated name of [`restored`](Self::restored).
     #[cfg_attr(feature = "serde", serde(skip))]
