@@ -101,6 +101,7 @@ pub struct NodeFacts {
     pub(super) cached_scripts: Option<u64>,
     is_rewriting: bool,
     was_rewritten: bool,
+    has_replay_errors: bool,
     /// The number of keys evicted since the server process started.
     evicted_keys: Option<u64>,
     /// The result of the permission check in the handshake.
@@ -269,6 +270,7 @@ impl NodeFacts {
             is_rewriting: info.text_or_empty("aof_rewrite_in_progress") != "0"
                 || info.text_or_empty("aof_rewrite_scheduled") != "0",
             was_rewritten: info.text_or_empty("aof_last_rewrite_time_sec") != "-1",
+            has_replay_errors: info.number_or_zero("unexpected_error_replies") > 0,
             evicted_keys: info.number("evicted_keys"),
             missing_commands: Vec::new(),
         })
@@ -372,7 +374,19 @@ impl NodeFacts {
                 && self.persistence == Persistence::Durable,
             is_rewriting: self.is_rewriting,
             was_rewritten: self.was_rewritten,
+            has_replay_errors: self.has_replay_errors,
         }
+    }
+
+    /// Whether commands of the append-only file may have failed when the server started, so that it
+    /// lacks their writes. Some versions skip all transactions and scripts with several writes if
+    /// the user `default` may not run them.
+    ///
+    /// The evidence is `unexpected_error_replies` in `INFO`, which also counts errors on a
+    /// replication link.
+    #[must_use]
+    pub fn has_replay_errors(&self) -> bool {
+        self.has_replay_errors
     }
 
     /// Whether the server is a member of a Redis Cluster. A failover may then lose its last writes,

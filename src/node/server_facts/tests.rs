@@ -154,6 +154,12 @@ fn an_evicting_replicated_or_discovered_node_is_not_durable() {
     assert!(rewriting.is_rewriting && !rewriting.was_rewritten);
     let rewritten = facts("time_sec:-1", "time_sec:0").durability(MasterSelection::Direct);
     assert!(rewritten.was_rewritten);
+    for (count, has_errors) in [(0, false), (2, true)] {
+        let replayed = facts("role", &format!("unexpected_error_replies:{count}\nrole"));
+        let durability = replayed.durability(MasterSelection::Direct);
+        assert_eq!(durability.has_replay_errors, has_errors);
+        assert!(durability.syncs_every_write);
+    }
 
     let evicts = facts("maxmemory:0", "maxmemory:1");
     assert!(evicts.may_evict());

@@ -147,6 +147,22 @@ fn a_raised_quorum_is_named_as_the_cause_of_an_outage() {
 }
 
 #[test]
+fn a_node_that_has_skipped_part_of_its_append_only_file_is_a_problem() {
+    let rule = "default on nopass ~* &* +@all -lpush";
+    let scene = Scene::of(LocalCluster::builder().directive("user", rule));
+    let script = "redis.call(\"LPUSH\", KEYS[1], 1) redis.call(\"LPUSH\", KEYS[1], 2)";
+    scene.redis(1, "ACL SETUSER default +lpush");
+    scene.redis(1, &format!("EVAL '{script}' 1 list"));
+    scene.restart(&[1], Data::Kept);
+    if scene.redis(1, "EXISTS list").int() == Some(1) {
+        return crate::support::report_skipped("this server replays its file without an ACL check");
+    }
+    let advice = "…`user default off ~* &* +@all`…";
+    let expected = problem(&scene, 1, "failed to replay…", advice);
+    examine(&scene, "", 1, &expected);
+}
+
+#[test]
 fn a_node_that_may_evict_locks_is_a_problem_even_if_eviction_is_allowed() {
     let scene = Scene::new(5);
     scene.redis(1, "CONFIG SET maxmemory 100mb");

@@ -101,7 +101,7 @@ pub(crate) enum StateLoss {
     #[default]
     NoRecord,
     /// The server has restarted, and the previous or the current process was not observed to
-    /// persist every write.
+    /// persist every write, or the current process has not loaded all of them.
     Restarted,
     /// The node was a replica, and has been promoted to master.
     Promoted,
@@ -216,6 +216,8 @@ pub struct Durability {
     /// Whether the current process has rewritten the append-only file. If not, the process loaded
     /// the file at startup.
     pub was_rewritten: bool,
+    /// Whether commands of the append-only file may have failed when the current process loaded it.
+    pub has_replay_errors: bool,
 }
 
 impl Observation<'_> {
@@ -336,13 +338,16 @@ impl NodeRecord {
             syncs_every_write: syncs,
             is_rewriting,
             was_rewritten,
+            has_replay_errors,
         } = observation.durability;
         let is_same = self.run == observation.run_id;
         let is_promoted =
             self.replication_id != observation.replication_id && observation.was_replica;
         // No write is lost if the previous process was observed to persist every write, and the
-        // current process has loaded its file.
-        let is_kept = self.is_durable && syncs && !is_rewriting && !was_rewritten;
+        // current process has loaded all of its file. Replay errors must not change `is_durable`:
+        // clients that do not read them would keep changing it back.
+        let is_loaded = !is_rewriting && !was_rewritten && !has_replay_errors;
+        let is_kept = self.is_durable && syncs && is_loaded;
         // Test for promotion before rollback, because a promoted replica that lagged behind also
         // lacks versions of its record. We may learn of the missing versions only in a later
         // observation. `was_promoted` attributes them to the promotion in that case too.

@@ -56,8 +56,8 @@ pub enum QuarantineCause {
     /// to check whether every write is persisted.
     DurabilityUnknown,
     /// The node restarted recently. It persists every write now, but may still have lost locks:
-    /// either it has replicas, or clients do not know whether it persisted every write before the
-    /// restart.
+    /// it has replicas, it failed to replay part of its append-only file, or clients do not know
+    /// whether it persisted every write before the restart.
     Restarted,
     /// The node was a replica until recently. Replication is asynchronous, so the node may lack
     /// locks of the old master.
@@ -107,7 +107,8 @@ impl QuarantineCause {
             }
             Self::Restarted | Self::Promoted => {
                 "Wait until the quarantine is over. A Redis or Valkey server with `appendonly \
-                 yes`, `appendfsync always` and no replicas needs no quarantine after a restart."
+                 yes`, `appendfsync always` and no replicas needs no quarantine after a restart, \
+                 if it loads its whole append-only file; `redlock doctor` checks that."
             }
             Self::Replaced => {
                 "Check that the node's host name resolves to the same server for all clients; \
@@ -153,7 +154,7 @@ impl fmt::Display for QuarantineCause {
             }
             Self::Restarted => {
                 "it restarted and may have lost locks; it was not known to be durable, or has \
-                 replicas"
+                 replicas, or did not load all its data"
             }
             Self::Promoted => "it was promoted, or restarted from a snapshot, and may lack locks",
             Self::Replaced => {

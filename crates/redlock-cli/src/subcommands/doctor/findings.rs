@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use redlock_console::output::short;
-use redlock_quorum::{FailureCause, Persistence, Settings, TlsCause};
+use redlock_quorum::{FailureCause, NodeFacts, Persistence, Settings, TlsCause};
 
 use super::{client_limit, client_settings_checks};
 use crate::node_list_format::{CopiedNodes, PossiblyMovedNodes, format_list_with_names};
@@ -78,6 +78,7 @@ pub(super) fn collect_findings(
     findings.extend(expiring_certificate_findings(nodes));
     findings.extend(nodes.iter().filter_map(missing_commands_finding));
     findings.extend(eviction_finding(nodes));
+    findings.extend(replay_errors_finding(nodes));
     findings.extend(lost_writes_finding(nodes, settings));
     findings.extend(durability_findings(nodes, settings.quarantine()));
     findings.extend(no_write_permission_finding(nodes));
@@ -244,6 +245,25 @@ fn eviction_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
              managed service. A full server then rejects writes of application data too, so on a \
              shared cache, move the locks to another server instead. Then remove \
              dangerous_allow_eviction.",
+        )
+    })
+}
+
+/// Returns a finding for durable nodes that have not loaded their whole append-only file. They have
+/// no replicas, so nothing else explains their errors.
+fn replay_errors_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
+    let names = node_names(nodes.iter().filter(|node| {
+        let facts = node.facts.as_ref();
+        node.is_durable() == Some(true) && facts.is_some_and(NodeFacts::has_replay_errors)
+    }));
+    (!names.is_empty()).then(|| {
+        problem(
+            names,
+            "failed to replay part of its append-only file, so it loses locks at each restart"
+                .to_owned(),
+            "Give the user `default` all permissions in redis.conf or the ACL file, even if it is \
+             disabled: `user default off ~* &* +@all`. If it has them, the server's log names the \
+             commands that failed. This finding remains until the server restarts without errors.",
         )
     })
 }

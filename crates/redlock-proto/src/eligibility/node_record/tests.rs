@@ -9,6 +9,7 @@ impl Durability {
         syncs_every_write: true,
         is_rewriting: false,
         was_rewritten: false,
+        has_replay_errors: false,
     };
 }
 
@@ -118,6 +119,23 @@ fn state_survives_a_restart_only_if_durable_before_and_after() {
         assert_eq!(record.memory(), memory, "{old:?}, then {new:?}");
         assert_eq!(record.is_declared_new, is_kept);
     }
+}
+
+/// The bug: the server skipped the transactions in its file, and voted at once.
+#[test]
+fn replay_errors_make_a_restart_a_state_loss_and_change_nothing_else() {
+    let with_errors = |run_id| Observation {
+        durability: Durability {
+            has_replay_errors: true,
+            ..Durability::FULL
+        },
+        ..observation_at(50, run_id)
+    };
+    let restarted = durable().then(&with_errors("r2"));
+    assert_eq!(restarted.memory(), (50, StateLoss::Restarted));
+    assert_eq!(restarted.then(&with_errors("r2")), restarted);
+    // A client of an earlier version does not read the errors.
+    assert_eq!(restarted.then(&observation_at(50, "r2")), restarted);
 }
 
 #[test]
