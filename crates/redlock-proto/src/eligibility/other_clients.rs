@@ -66,7 +66,8 @@ impl Snapshot {
             return OtherClients::Unknown;
         };
         let ours = &view.announced_membership;
-        if ours.is_empty() || !ours.is_complete() {
+        // After the node has lost its data, our first announcement still has its former id.
+        if !ours.is_complete() || !ours.contains(&view.record.id) {
             return OtherClients::Unknown;
         }
         let clock = view.reading.clock;
@@ -85,6 +86,7 @@ impl Snapshot {
                 && used.is_in_use(clock, recent)
                 && !self.intersect_by_aliases(theirs, ours, view)
                 && !self.intersected_before_wipe(theirs, used, ours, view)
+                && !self.may_intersect_after_wipe(theirs, ours, view)
         });
         different.map_or(OtherClients::Same, |(theirs, _)| {
             OtherClients::Different(self.resolve_aliases(theirs, view).to_string())
@@ -133,16 +135,33 @@ impl Snapshot {
         let guard = self.settings.restart_guard;
         let longest = self.longest_announced_ttl();
         let used_at = peer.to_local_latest(used.last_announced);
-        let new_ids = self
+        let wiped = self
             .observed_views()
-            .filter(|(_, view)| Some(used_at) <= guard.wipe_noticed_by(view, longest))
-            .map(|(_, view)| view.record.id.as_str())
-            .filter(|id| !theirs.contains(id));
-        let ids = theirs.ids().map(String::as_str);
-        let unknown: BTreeSet<_> = ids.filter(|id| !ours.contains(id)).collect();
-        let renamed: BTreeMap<_, _> = unknown.into_iter().zip(new_ids).collect();
-        let theirs = theirs.map_ids(|id| renamed.get(id).copied().unwrap_or(id).to_owned());
-        theirs.intersects(ours)
+            .filter(|(_, view)| Some(used_at) <= guard.wipe_noticed_by(view, longest));
+        intersect_if_renamed(theirs, ours, wiped)
+    }
+
+    /// Whether `theirs`, a membership in the record of `peer`, intersects `ours` if its unknown ids
+    /// are the new ids of our nodes that `peer` knew earlier, and that we have not observed since.
+    fn may_intersect_after_wipe(
+        &self,
+        theirs: &Membership,
+        ours: &Membership,
+        peer: &NodeView,
+    ) -> bool {
+        let known_since = |id: &String| {
+            let met = peer.record.peers.get(id)?;
+            Some(peer.to_local_latest(met.first_announced))
+        };
+        let unknown = theirs.ids().filter(|id| !ours.contains(id));
+        let Some(appeared) = unknown.filter_map(known_since).max() else {
+            return false;
+        };
+        let outdated = self.observed_views().filter(|(_, view)| {
+            let is_older = known_since(&view.record.id).is_some_and(|since| since < appeared);
+            is_older && view.reading.sent < appeared
+        });
+        intersect_if_renamed(theirs, ours, outdated)
     }
 
     /// Whether two memberships intersect once their aliases are resolved.
@@ -170,6 +189,23 @@ impl Snapshot {
         ActiveQuorums::from_memberships(in_use.map(|(membership, _)| membership), &ids)
             .unwrap_or_else(|| ActiveQuorums::from_own_quorum(self.settings.quorum))
     }
+}
+
+/// Whether `theirs` intersects `ours` if the ids that only `theirs` has stand for those of our
+/// `nodes` that it lacks.
+fn intersect_if_renamed<'a>(
+    theirs: &Membership,
+    ours: &Membership,
+    nodes: impl Iterator<Item = (NodeId, &'a NodeView)>,
+) -> bool {
+    let our_ids = nodes
+        .map(|(_, view)| view.record.id.as_str())
+        .filter(|id| !theirs.contains(id));
+    let ids = theirs.ids().map(String::as_str);
+    let unknown: BTreeSet<_> = ids.filter(|id| !ours.contains(id)).collect();
+    let renamed: BTreeMap<_, _> = unknown.into_iter().zip(our_ids).collect();
+    let theirs = theirs.map_ids(|id| renamed.get(id).copied().unwrap_or(id).to_owned());
+    theirs.intersects(ours)
 }
 
 fn describe_membership(

@@ -108,6 +108,34 @@ fn our_list_from_before_an_empty_restart_is_not_reported_as_another_list() {
     }
 }
 
+/// A node restarts empty, and running clients return to it one after another. The bug: each later
+/// client compared its list, which still had the former id, with that of the first.
+#[test]
+fn clients_that_return_at_different_times_after_an_empty_restart_do_not_warn() {
+    for first_observed in [0, 1] {
+        let mut servers = [1, 2, 3].map(Server::declared_new);
+        let mut clients = [0; 3].map(|second| client_of(&mut servers, at(second)));
+        restart_empty(&mut servers[0], at(1));
+        for (client, second) in clients.iter_mut().zip([1, 2, 4]) {
+            for node in [first_observed, 0, 1, 2, 0] {
+                let effects = client.observe(node, &mut servers[node], at(second));
+                assert!(!effects.warn_of_other_clients, "node {node} at {second} s");
+            }
+            assert_eq!(reports_of_another_list(client), [false; 2]);
+        }
+    }
+}
+
+#[test]
+fn a_running_client_that_changes_a_server_is_reported_once_our_server_has_replied_again() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let [mut ours, mut misled] = [0; 2].map(|second| client_of(&mut servers, at(second)));
+    let _ = misled.observe(2, &mut Server::declared_new(9), at(1));
+    let _ = misled.observe(0, &mut servers[0], at(1));
+    ours.observe_all(&mut servers, at(2));
+    assert_eq!(reports_of_another_list(&ours), [true; 2]);
+}
+
 /// An empty server takes the place of a node, but another client keeps using the former server.
 #[test]
 fn a_list_that_is_still_announced_after_a_node_became_empty_is_reported() {
