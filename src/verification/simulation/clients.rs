@@ -26,8 +26,8 @@ use crate::Redlock;
 use crate::config::RedlockBuilder;
 use crate::error::Drained;
 use crate::lease::Coordinator;
-use crate::protocol::NodeView;
-use crate::types::Watched;
+use crate::protocol::{NodeView, quarantine_length};
+use crate::types::{Ttl, Watched};
 use crate::verification::planted::{self, Fault};
 
 /// The time after `faults_end` by which all faults are healed. Some faults begin later than
@@ -409,6 +409,7 @@ impl Client {
             // impose.
             if world.has_calm_phase {
                 wait_until_all_nodes_vote(world, redlock).await;
+                wait_for_longest_quarantine(world, redlock).await;
             }
             if world.barrier.wait().await == Arrival::Last && world.has_calm_phase {
                 oracle.log("calm");
@@ -556,6 +557,21 @@ async fn wait_until_all_nodes_vote(world: &World, redlock: &Redlock) {
     };
     while time.now() < limit && is_hindered() || may_heed_clocks() {
         tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// Waits until no quarantine can resume. A quarantine that covers only the short leases of a
+/// departed client is extended to the client's own `max_ttl` when their announcement expires (seed
+/// 701823).
+async fn wait_for_longest_quarantine(world: &World, redlock: &Redlock) {
+    let nodes = &redlock.coordinator.nodes;
+    let longest = Ttl::from_duration(world.lease_lengths.longest_max_ttl());
+    // The drift is the most that the settings allow.
+    let length = quarantine_length(longest, 0.1);
+    let snapshot = nodes.tracker.snapshot();
+    let losses = (nodes.node_ids()).filter_map(|node| snapshot.state_lost_at(node));
+    if let Some(lost_at) = losses.max() {
+        tokio::time::sleep(nodes.now().until(lost_at + length)).await;
     }
 }
 
