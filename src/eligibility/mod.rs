@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::protocol::{
     Action, ClockJumps, ClockReading, ConnectionId, Effects, EligibilitySettings, EligibilityState,
-    Event, ProcessId, RecordTag, Snapshot,
+    Event, NameAction, NameEvent, ProcessId, RecordTag, Snapshot,
 };
 use crate::types::sync::{AtomicU64, Mutex};
 use crate::types::{Moment, NodeId, Watched, log};
@@ -137,9 +137,14 @@ impl EligibilityTracker {
         let _without_warnings = self.update(|state| state.handle_record_lost(node, lost));
     }
 
-    /// See [`EligibilityState::confirm_moved_name`].
-    pub(crate) fn confirm_moved_name(&self, node: NodeId, id: &str, now: Moment) -> bool {
-        self.state.lock().confirm_moved_name(node, id, now)
+    /// What the name check of `connection` has to do now.
+    pub(crate) fn name_action(&self, connection: ConnectionId) -> NameAction {
+        self.state.lock().name_action(connection)
+    }
+
+    pub(crate) fn handle_name_event(&self, connection: ConnectionId, event: NameEvent) {
+        let effects = self.update(|state| state.handle_name_event(connection, event));
+        self.log_warnings(connection.node, effects);
     }
 
     /// Triggers an observation of all nodes.

@@ -131,7 +131,7 @@ impl Dialer {
 }
 
 /// Reads the id of the server's node record, if it has one; `None` if the request fails.
-pub(super) async fn read_record_id(connection: &Multiplexer) -> Option<Option<String>> {
+async fn read_record_id(connection: &Multiplexer) -> Option<Option<String>> {
     let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD_KEY));
     let Ok(Value::Array(ids)) = connection.request(&ask.arg("id")).await else {
         return None;

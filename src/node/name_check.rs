@@ -1,37 +1,29 @@
-//! The name check, which detects that the host name of a live connection leads to another server.
+//! The IO of the name check, which detects that the host name of a live connection leads to another
+//! server. The eligibility state machine decides when to resolve the name, and when to follow it.
 //!
 //! A stale DNS answer can lead to an unrelated server that has taken over the node's former
 //! address. That connection works, so nothing else would ever end it.
 
 use std::future::pending;
+use std::net::IpAddr;
 
-use super::NodeContext;
-use super::balancer_probe::read_record_id;
-use super::connection::Pipeline;
+use super::connection::{Pipeline, parse_wall_micros, read_time};
 use super::dial::Dialer;
 use super::established_connection::Link;
 use super::server_facts::{self, ConfigAccess, NodeFacts};
+use super::stored_record::{self, StoredRecord};
 use super::transport::{NamedPeer, Tcp};
 use crate::error::NodeFailure;
+use crate::protocol::{NameAction, NameEvent, UsedServer};
 use crate::types::Login;
 
 /// The timeout for identifying the server at a new address, as a multiple of the connect timeout.
 /// No caller waits for the result.
 const IDENTIFY_FACTOR: u32 = 4;
 
-/// The server at a new address of the name, compared with the connected one.
-enum Identified {
-    SameServer,
-    /// Another master that clients have used, with the id of its record.
-    AnotherMaster(String),
-}
-
 impl Dialer {
-    /// Waits until the host name of `link` leads to another master that the client should follow,
-    /// and returns that as a failure.
-    ///
-    /// A new address alone is no reason to reconnect: a name may rotate among the addresses of one
-    /// server, or point to no server at all. A temporary connection finds out which is the case.
+    /// Waits until the host name of `link` leads to another master that this connection should
+    /// follow, and returns that as a failure.
     pub(super) async fn wait_until_name_moves(
         &self,
         link: &Link,
@@ -40,60 +32,90 @@ impl Dialer {
         let Some(mut peer) = peer else {
             return pending().await;
         };
-        let limit = self.config.connect_timeout.saturating_mul(IDENTIFY_FACTOR);
+        let tracker = &self.config.tracker;
+        let id = self.config.connection_id(link.epoch);
+        let mut answer = Vec::new();
         loop {
-            for address in peer.wait_for_other_addresses().await {
-                let call = (self.config.login)();
-                let Ok(login) = self.provider_timeout.run(&self.config, call).await else {
-                    break;
-                };
-                let connector = peer.connector_at(address);
-                let identifying = self.identify(link, &connector, &login);
-                match tokio::time::timeout(limit, identifying).await {
-                    Ok(Some(Identified::SameServer)) => {
-                        peer.add_address(address);
-                        break;
+            let event = match tracker.name_action(id) {
+                NameAction::Resolve(after) => {
+                    tokio::time::sleep(after).await;
+                    answer = peer.resolve().await;
+                    if answer.is_empty() {
+                        NameEvent::LookupFailed
+                    } else if peer.is_among(&answer) {
+                        NameEvent::SameServer
+                    } else {
+                        NameEvent::OtherAddresses
                     }
-                    Ok(Some(Identified::AnotherMaster(id))) => {
-                        let NodeContext {
-                            tracker, node, env, ..
-                        } = &*self.config;
-                        if !tracker.confirm_moved_name(*node, &id, env.now()) {
-                            continue;
-                        }
-                        let detail = format!(
-                            "its host name now leads to another server, at {address}; reconnecting"
-                        );
-                        return NodeFailure::ConnectionLost { detail };
-                    }
-                    Ok(None) | Err(_) => {}
                 }
+                NameAction::Identify => self.identify_first(link, &mut peer, &answer).await,
+                NameAction::Follow => break,
+            };
+            tracker.handle_name_event(id, event);
+        }
+        let addresses: Vec<_> = answer.iter().map(ToString::to_string).collect();
+        let address = addresses.join(" or ");
+        let detail =
+            format!("its host name now leads to another server, at {address}; reconnecting");
+        NodeFailure::ConnectionLost { detail }
+    }
+
+    /// Identifies the first server at `addresses` that is the connected one or a used master.
+    ///
+    /// A new address alone is no reason to reconnect: a name may rotate among the addresses of one
+    /// server, or point to no server at all. A temporary connection finds out which is the case.
+    async fn identify_first(
+        &self,
+        link: &Link,
+        peer: &mut NamedPeer,
+        addresses: &[IpAddr],
+    ) -> NameEvent {
+        let limit = self.config.connect_timeout.saturating_mul(IDENTIFY_FACTOR);
+        for &address in addresses {
+            let call = (self.config.login)();
+            let Ok(login) = self.provider_timeout.run(&self.config, call).await else {
+                break;
+            };
+            let connector = peer.connector_at(address);
+            let identifying = self.identify(link, &connector, &login);
+            if let Ok(Some(event)) = tokio::time::timeout(limit, identifying).await {
+                if event == NameEvent::SameServer {
+                    peer.add_address(address);
+                }
+                return event;
             }
         }
+        NameEvent::NoUsedServer
     }
 
     /// Compares the server behind `connector` with that of `link`. Returns `None` if the former is
     /// unreachable, could not vote, or is a master that no client has used.
-    async fn identify(&self, link: &Link, connector: &Tcp, login: &Login) -> Option<Identified> {
+    async fn identify(&self, link: &Link, connector: &Tcp, login: &Login) -> Option<NameEvent> {
         let dialed = self.negotiate_protocol(connector, login).await.ok()?;
         let mut pipeline = Pipeline::default();
         server_facts::add_requests(&mut pipeline, ConfigAccess::Refused);
-        let replies = dialed.connection.request_all(pipeline).await.ok()?;
+        pipeline
+            .push(&stored_record::read_request())
+            .push(&read_time());
+        let mut replies = dialed.connection.request_all(pipeline).await.ok()?;
+        let clock = parse_wall_micros(&replies.pop()?).ok()?;
+        let stored = StoredRecord::parse(&replies.pop()?).ok()?;
         let facts = NodeFacts::parse(replies).ok()?;
         facts.check_can_vote().ok()?;
-        let id = read_record_id(&dialed.connection).await?;
+        let used = stored.record.map(|record| UsedServer::new(&record, clock));
         let is_same = match (link.facts.identity(), facts.identity()) {
             (Some(ours), Some(theirs)) => ours.process == theirs.process,
             // Without an identity, only the record tells two servers apart.
             (None, _) | (_, None) => {
                 let context = &self.config;
-                (context.tracker).read(|known| id.as_deref() == Some(known.record_id(context.node)))
+                let id = &used.as_ref()?.id;
+                (context.tracker).read(|known| id == known.record_id(context.node))
             }
         };
-        Some(if is_same {
-            Identified::SameServer
+        if is_same {
+            Some(NameEvent::SameServer)
         } else {
-            Identified::AnotherMaster(id?)
-        })
+            used.map(NameEvent::UsedServer)
+        }
     }
 }

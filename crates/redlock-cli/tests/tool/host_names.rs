@@ -110,6 +110,31 @@ fn a_holder_follows_a_name_only_to_another_server_of_its_deployment() {
     assert!(!holder.is_over(), "{log}");
 }
 
+/// All three names move while the old servers run. Another client uses two of the new servers, and
+/// the third is down. The bug: the holder waited for the third name, and kept its lock for good.
+#[test]
+fn a_holder_leaves_all_servers_once_a_quorum_of_names_has_moved() {
+    let Some(scene) = scene_with(5) else { return };
+    let port = |node| scene.cluster.port(node);
+    for node in 0..2 {
+        forward("127.0.0.2", port(node), port(node + 3));
+    }
+    let urls = (0..3).map(|node| format!("--node=redis://lock-{node}:{} ", port(node)));
+    let urls: String = urls.collect();
+    scene.write("hosts", "127.0.0.1 lock-0 lock-1 lock-2\n");
+    let holder = start(&scene, &format!("run -v {urls} job -- sleep 600"));
+    scene.have("job", &[0, 1, 2]);
+
+    scene.write("hosts", "127.0.0.2 lock-0 lock-1 lock-2\n");
+    let other = format!("run {urls} other -- true");
+    start(&scene, &other).finish().ends(0);
+    let left = "host names now lead to other servers";
+    eventually("all connections end", || {
+        holder.stderr().matches(left).count() >= 3
+    });
+    holder.finish().ends(74);
+}
+
 /// A TLS handshake may wait for a long time, but not for a hung server whose name has moved on.
 #[test]
 fn a_hung_tls_handshake_ends_when_the_name_moves() {

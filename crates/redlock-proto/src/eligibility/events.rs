@@ -73,6 +73,8 @@ pub enum CloseReason {
     Migrating,
     /// The node's address leads to several masters.
     SeveralMasters,
+    /// The host names of the nodes lead to other servers, so all connections end.
+    NamesMoved,
     /// Other clients have won every race to update the record.
     RecordContended,
     /// The connection has already ended.
@@ -92,4 +94,6 @@ pub struct Effects {
     pub warn_of_clock_jump: Option<Duration>,
     /// Warn that other clients use the node with a different node list or quorum.
     pub warn_of_other_clients: bool,
+    /// Warn that the node's host name does not lead to the server that the client keeps using.
+    pub warn_of_moved_name: bool,
 }

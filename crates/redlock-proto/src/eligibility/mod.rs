@@ -10,6 +10,7 @@
 //! | clock guard | `clock_guard.rs`, `clock_history.rs`, `clock_jumps.rs`, `clock_offsets.rs` |
 //! | memberships | `membership/`, `own_membership.rs`, `other_clients.rs`, `active_quorums.rs` |
 //! | load-balancer probe | `probe.rs` |
+//! | name check | `host_name.rs` |
 
 pub(crate) mod active_quorums;
 mod clock_guard;
@@ -19,6 +20,7 @@ pub(crate) mod clock_offsets;
 pub(crate) mod events;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub(crate) mod host_name;
 pub(crate) mod intervals;
 pub(crate) mod membership;
 pub(crate) mod node_record;

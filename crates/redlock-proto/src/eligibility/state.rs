@@ -26,7 +26,9 @@ use std::time::Duration;
 use super::clock_guard::ClockGuard;
 use super::clock_history::ClockReading;
 use super::events::{Action, CloseReason, ConnectionId, Effects, Event};
+use super::host_name::{NameAction, NameEvent, NameHistory, have_all_moved};
 use super::intervals::observation_interval;
+use super::membership::Membership;
 use super::observation::ClientInputs;
 use super::other_clients::OtherClients;
 use super::probe::{ProbeHistory, ProbePlan, ProbeResult};
@@ -41,10 +43,6 @@ use crate::types::{Eviction, Moment, NodeId};
 /// them therefore soon find nothing left to write.
 pub const WRITE_TRIES_MAX: u8 = 32;
 
-/// How long a host name counts as moved. A name that stays moved is reported again every 20 s, plus
-/// the time that its lookups take.
-const MOVED_NAME_VALIDITY: Duration = Duration::from_secs(45);
-
 /// The eligibility state of one client.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(PartialEq, Hash))]
@@ -56,8 +54,6 @@ pub struct EligibilityState {
     /// The history of each node's address.
     probes: Box<[ProbeHistory]>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// When the host name of a node was last found to lead to another server with a record.
-    moved_names: BTreeMap<NodeId, Moment>,
 }
 
 #[derive(Clone, Debug)]
@@ -68,6 +64,7 @@ struct Connection {
     process: Option<ProcessId>,
     /// Whether the node must be observed again as soon as the connection is idle.
     is_observation_due: bool,
+    name: NameHistory,
 }
 
 #[derive(Clone, Debug)]
@@ -110,7 +107,6 @@ impl EligibilityState {
             clock_guard,
             probes: vec![ProbeHistory::default(); settings.quorum.node_count()].into(),
             connections: BTreeMap::new(),
-            moved_names: BTreeMap::new(),
         }
     }
 
@@ -213,22 +209,38 @@ impl EligibilityState {
         effects
     }
 
-    /// Notes that the host name of `node` leads to another master, whose record has the id `id`.
-    /// Returns whether the client should leave its working connection for that server.
-    ///
-    /// A client that moves keeps the priority of its node list, so a wrong move would shut out the
-    /// clients whose DNS is correct. Another node must therefore know `id`. That is not required if
-    /// the names of all connected nodes have moved, because the client would otherwise stay apart
-    /// from all new clients for good.
-    pub fn confirm_moved_name(&mut self, node: NodeId, id: &str, now: Moment) -> bool {
-        self.moved_names.insert(node, now);
-        let is_known = (self.snapshot.observed_views())
-            .any(|(other, view)| other != node && view.record.peers.contains_key(id));
-        let have_all_moved = self.snapshot.connected_views().all(|(other, _)| {
-            let moved_at = self.moved_names.get(&other);
-            moved_at.is_some_and(|at| at.until(now) <= MOVED_NAME_VALIDITY)
+    /// What the [name check](super::host_name) of the connection `id` has to do now.
+    pub fn name_action(&self, id: ConnectionId) -> NameAction {
+        let connection = self.connections.get(&id);
+        connection.map_or(NameAction::Follow, |connection| connection.name.action)
+    }
+
+    /// Handles an event of the name check of the connection `id`.
+    pub fn handle_name_event(&mut self, id: ConnectionId, event: NameEvent) -> Effects {
+        let Some(Connection { name, .. }) = self.connections.get_mut(&id) else {
+            return Effects::default();
+        };
+        let had_failed = name.has_lookup_failed();
+        name.handle(event, |record_id| {
+            let mut views = self.snapshot.observed_views();
+            views.any(|(node, view)| node != id.node && view.record.peers.contains_key(record_id))
         });
-        is_known || have_all_moved
+        let warn_of_moved_name = name.is_warning_due();
+        // DNS works again, so a name whose lookups have failed may still lead to its server.
+        if had_failed && !name.has_lookup_failed() {
+            for connection in self.connections.values_mut() {
+                connection.name.forget_failures();
+            }
+        }
+        let open = self.connections.iter().filter(|(_, other)| other.is_open());
+        let names = open.map(|(id, connection)| (id.node, &connection.name));
+        if have_all_moved(names, self.snapshot.settings.quorum) {
+            return self.leave_all_servers();
+        }
+        Effects {
+            warn_of_moved_name,
+            ..Effects::default()
+        }
     }
 
     /// Handles a reading of a node's clock, which comes with every grant. The caller must publish
@@ -282,6 +294,20 @@ impl EligibilityState {
     /// The latest reading of the node's clock.
     pub fn last_clock_reading(&self, node: NodeId) -> Option<ClockReading> {
         self.clock_guard.last_reading(node)
+    }
+
+    /// Ends all connections, and forgets what was announced on them. Our next membership then
+    /// inherits no priority, and shuts out nobody if a name leads back to one of these servers.
+    fn leave_all_servers(&mut self) -> Effects {
+        for connection in self.connections.values_mut() {
+            connection.phase = Phase::Closing(CloseReason::NamesMoved);
+        }
+        let snapshot = Arc::make_mut(&mut self.snapshot);
+        for view in snapshot.views.iter_mut().flatten() {
+            view.announced_membership = Membership::default();
+        }
+        snapshot.derive_eligibility();
+        self.observe_all()
     }
 
     /// Handles the replies of an observation, and computes the record that the node has to store.
@@ -477,7 +503,13 @@ impl Connection {
             phase: Phase::Observing { conflicts: 0 },
             process: None,
             is_observation_due: false,
+            name: NameHistory::new(),
         }
+    }
+
+    /// Whether the handshake is complete, and the connection is not closing.
+    fn is_open(&self) -> bool {
+        self.process.is_some() && !matches!(self.phase, Phase::Closing(_))
     }
 
     fn observe_if_due(&mut self) {
