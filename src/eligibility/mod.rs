@@ -204,6 +204,14 @@ impl EligibilityTracker {
                  still does, two quorums may not meet: see redlock members"
             );
         }
+        if effects.warn_of_moved_name {
+            log!(
+                warn,
+                node = %self.node_name(node),
+                "the node's host name does not lead to the server that the client keeps using; if the name has moved, stop that \
+                 server, or else correct DNS"
+            );
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use std::thread;
 use rustix::process::Signal;
 
 use crate::incidents::documented;
-use crate::support::{Running, Scene, assert_like, eventually, report_skipped};
+use crate::support::{Running, Scene, assert_like, eventually, is_like, report_skipped};
 
 const NAMESPACE: &str = "unshare --user --map-root-user --mount";
 
@@ -96,6 +96,12 @@ fn a_holder_follows_a_name_only_to_another_server_of_its_deployment() {
             .all(|count| count.load(Ordering::Relaxed) > 0)
     });
     scene.have("job", &[0]);
+    for name in ["dead", "empty", "foreign"] {
+        let warning = format!("…does not lead to the server…node={name}:…");
+        eventually(name, || {
+            holder.stderr().lines().any(|line| is_like(line, &warning))
+        });
+    }
     assert_eq!(connections(), 1);
     let log = holder.stderr();
     let failures: Vec<_> = log
