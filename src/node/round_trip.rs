@@ -54,7 +54,7 @@ impl RoundTripEstimate {
 
     /// Discards the shortest sample when a connection is lost. The next connection may lead to a
     /// more distant server.
-    pub(super) fn discard_sample(&self) {
+    pub(super) fn discard_shortest(&self) {
         self.shortest.store(0, Ordering::Relaxed);
     }
 }

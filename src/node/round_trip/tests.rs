@@ -25,6 +25,6 @@ fn the_shortest_round_trip_lasts_as_long_as_its_connection() {
         estimate.shortest().as_nanos()
     };
     assert_eq!([30, 20, 90].map(shortest_after), [30, 20, 20]);
-    estimate.discard_sample();
+    estimate.discard_shortest();
     assert_eq!(shortest_after(70), 70);
 }
