@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs every ready-made scenario of `redlock chaos` against five containers and expects a clean verdict from each. Those
 # that step clocks have to be refused, because containers share their host's clock. Then attacks three containers as others
-# set them up, and containers that the tool starts itself. Begins with the Rust test of docs/testing.md, "Docker nodes".
+# set them up, and containers that the tool starts itself. Begins with the README's run and the manual's Rust test.
 #
 #   scripts/docker-test.sh REDLOCK...     the command that runs the tool
 #
@@ -35,6 +35,16 @@ remove_others() {
     docker network rm redlock-others >/dev/null 2>&1 || true
 }
 
+# Runs the README's chaos command with the README's settings file. The file and the report go into a temporary directory.
+run_readme() (
+    directory=$(mktemp -d)
+    trap 'rm -rf "$directory"' EXIT
+    sed -n '/^nodes = /,/^```/p' "$here/README.md" | sed '$d' >"$directory/redlock.toml"
+    options=$(sed -n 's/^\$ redlock chaos //p' "$here/README.md" | sed "s|--config |&$directory/|; s|--report |&$directory/|")
+    # shellcheck disable=SC2086 # a word for each option
+    [ -n "$options" ] && "$@" --quiet chaos $options
+)
+
 docker_objects() {
     docker ps --all --quiet --filter name=redlock-
     docker network ls --quiet --filter name=redlock-
@@ -44,6 +54,7 @@ docker info >/dev/null 2>&1 || fail "the Docker daemon does not answer: docker i
 if docker image inspect redlock-node:local >/dev/null 2>&1; then
     export REDLOCK_NODE_IMAGE="${REDLOCK_NODE_IMAGE:-redlock-node:local}"
 fi
+run_readme "$@" || fail "the README's run is not clean"
 # shellcheck disable=SC2086 # a word for each option
 "${CARGO:-cargo}" test --manifest-path "$here/Cargo.toml" ${TESTED:--p redlock-examples} --test docker ||
     fail "the manual's Rust test has failed"

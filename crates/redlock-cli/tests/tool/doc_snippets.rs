@@ -38,6 +38,18 @@ fn command_lines_are_accepted() {
     scene.run("chaos --no-such-option --help").ends(64);
 }
 
+/// `make docker-test` runs the README's chaos test with the same file.
+#[test]
+fn the_settings_file_of_the_readme_has_no_error_or_warning() {
+    let readme = include_str!("../../../../README.md");
+    let (_, rest) = readme.split_once("```toml\nnodes").unwrap();
+    let (rest, _) = rest.split_once("```").unwrap();
+    let scene = Scene::new(1);
+    scene.write("redlock.toml", format!("nodes{rest}"));
+    let check = scene.shell("unset REDLOCK_NODES; redlock config check redlock.toml");
+    check.finish().quietly(0).prints(0, "no mistakes: …");
+}
+
 #[test]
 fn the_chaos_reference_lists_every_scenario() {
     let page = include_str!("../../../../docs/chaos.md");
