@@ -39,8 +39,8 @@ remove_others() {
 run_readme() (
     directory=$(mktemp -d)
     trap 'rm -rf "$directory"' EXIT
-    sed -n '/^nodes = /,/^```/p' "$here/README.md" | sed '$d' >"$directory/redlock.toml"
-    options=$(sed -n 's/^\$ redlock chaos //p' "$here/README.md" | sed "s|--config |&$directory/|; s|--report |&$directory/|")
+    sed -n '/^nodes = /,/^```/p' "$here"/README.md | sed '$d' >"$directory/redlock.toml"
+    options=$(sed -n 's/^\$ redlock chaos //p' "$here"/README.md | sed "s|--config |&$directory/|; s|--report |&$directory/|")
     # shellcheck disable=SC2086 # a word for each option
     [ -n "$options" ] && "$@" --quiet chaos $options
 )
