@@ -27,7 +27,8 @@ impl Redlock {
     ///
     /// A tick that a [`PeriodicJob`](crate::PeriodicJob) has begun to claim is work in progress: it
     /// still gets its lock, and the call waits for its run. A run that has not started at the
-    /// timeout fails with a [`TickError`](crate::TickError), and does not affect the result.
+    /// timeout fails with a [`TickError`](crate::TickError), and does not affect the result. So the
+    /// timeout must cover the job's `max_wait` plus one run, and slow nodes can use it up.
     ///
     /// The call waits for locks to be released, not for your tasks to finish. If your tasks do more
     /// work after releasing their locks, await them too. A server calls `drain` only after its

@@ -26,8 +26,10 @@ impl Redlock {
 
     /// Whether enough nodes currently count towards the quorum for a lock to be acquired. While the
     /// nodes are being changed, both the current and the next node list must have a quorum.
-    /// Intended for health checks: without a quorum, no lock can be acquired. A node whose memory
-    /// is full is counted here, although it grants no new lock. Sends no request.
+    /// A node whose memory is full is counted here, although it grants no new lock. Sends no request.
+    ///
+    /// Use this in a readiness probe only if every request needs a lock, because all instances lose
+    /// the quorum together.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.coordinator.nodes.current_votes().has_quorum()
