@@ -13,9 +13,12 @@ use crate::types::LockValue;
 /// The share of runs with unrenewed locks.
 pub(super) const UNRENEWED_SHARE: f64 = 0.15;
 /// The longest pause between two unrenewed locks of one process.
-const PAUSE_MAX_MS: u64 = 3000;
+const PAUSE_MAX_MS: u64 = 1500;
 /// The maximum number of calls that follow the acquisition of a token lock.
-const CALLS_MAX: usize = 3;
+const CALLS_MAX: usize = 6;
+/// The share of those calls that come around the lock's expiry. The others follow each other closely,
+/// so that they meet the restores of earlier calls.
+const LATE_CALL_SHARE: f64 = 0.25;
 /// How long a key may outlive its promised duration, because of clock drift and reply latency.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 
@@ -66,10 +69,11 @@ async fn acquire_token_lock(
     };
     oracle.track_unrenewed_lock(name, &taken, lasts);
     for _ in 0..random.random_range(0..=CALLS_MAX) {
-        // Some calls come after the expiry.
-        tokio::time::sleep(lasts.mul_f64(random.random_range(0.0..1.5))).await;
+        let is_late = random.random_bool(LATE_CALL_SHARE);
+        let pause = random.random_range(if is_late { 0.7..1.5 } else { 0.0..0.1 });
+        tokio::time::sleep(lasts.mul_f64(pause)).await;
         call(session, name, &taken, lasts, random).await;
-        if !session.is_in_fault_phase() {
+        if is_late && !session.is_in_fault_phase() {
             break;
         }
     }
