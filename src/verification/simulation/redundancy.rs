@@ -125,7 +125,7 @@ fn locks_survive_the_documented_rolling_restart() {
 }
 
 /// Runs `scenario` on each layout, and fails with all the faults that it returns.
-fn check_all_layouts(scenario: impl AsyncFn(&Site) -> Vec<String>) {
+fn check_all_layouts(scenario: impl AsyncFn(&Site) -> Vec<String> + Copy) {
     let mut faults = Vec::new();
     for seed in 0..number_from_env("SIM_SEEDS").unwrap_or(1) {
         for layout in LAYOUTS {
