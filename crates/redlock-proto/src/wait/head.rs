@@ -85,8 +85,8 @@ pub(super) struct HeadState {
     rank_since: Moment,
     /// Whether a "first in line" notification has arrived from the queue node since our last poll.
     is_told_first: bool,
-    /// If an attempt was denied since our last registration began, what had prompted it.
-    denied: Option<WakeReason>,
+    /// Whether an attempt was denied since our last registration began.
+    was_denied: bool,
 }
 
 impl HeadState {
@@ -108,7 +108,7 @@ impl HeadState {
             rank: None,
             rank_since: Moment::default(),
             is_told_first: false,
-            denied: None,
+            was_denied: false,
         }
     }
 
@@ -136,17 +136,13 @@ impl HeadState {
     /// for each denied attempt. Clients may have chosen different queue nodes, and the faster queue
     /// would then keep a busy lock for ever.
     ///
-    /// A denied turn is a sign of a second queue. The periodic attempt of the first client in line
-    /// is also denied when the lock is merely held for long. That denial counts only if some node
-    /// is unusable, because we may then be waiting on a node where no release notifies.
+    /// A denial counts only if some node is distant or unusable. Otherwise all clients choose the
+    /// same queue node, and denials have other causes, such as readers or a long hold.
     pub(super) fn take_ticket_for_other_queues(
         &mut self,
         health: QueueNodeHealth,
     ) -> Option<Ticket> {
-        let joins = match self.denied.take()? {
-            WakeReason::QueueNode | WakeReason::Release => true,
-            WakeReason::Nobody => health == QueueNodeHealth::Partial,
-        };
+        let joins = std::mem::take(&mut self.was_denied) && health == QueueNodeHealth::Partial;
         self.ticket.clone().filter(|_| joins)
     }
 
@@ -200,7 +196,7 @@ impl HeadState {
     /// Handles an attempt that failed because others hold the lock. The head registers next.
     pub(super) fn handle_contended(&mut self) {
         self.failures = self.failures.saturating_add(1);
-        self.denied = Some(self.wake_reason);
+        self.was_denied = true;
         let notifies = if self.is_prompted_attempt() {
             NotifyTarget::Nobody
         } else {

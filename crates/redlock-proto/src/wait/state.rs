@@ -17,7 +17,7 @@
 //! | ... and the head was woken, but its future was not polled within a node timeout | removes the head, which rejoins at the end when it is polled | |
 //! | ... and it is its turn for a read lock or a semaphore, or no caller waits for that semaphore | attempts once, concurrently with the head | |
 //! | is the head, and other clients want the lock or an attempt was denied | registers on the queue node | |
-//! | ... and the denial suggests that other clients queue on another node | also joins the queues on the other nodes | `head.rs` |
+//! | ... and some node is distant or unusable, so that other clients may queue elsewhere | also joins the queues on the other nodes | `head.rs` |
 //! | is the head, and the queue node reports other clients ahead | sleeps, then polls | `polling.rs`, `head.rs` |
 //! | is the head, and is notified, gets a hand-over, or knows of no other client | attempts | |
 //! | ... but the free slot is beyond its number of permits | passes the slot on, and registers again | |

@@ -362,10 +362,9 @@ fn a_writer_keeps_new_readers_out_only_while_readers_have_the_lock() {
     queues.handle_notified(claim.first_resource(), NODE, None);
     writer.fails(&mut queues, TAKEN, "taken");
     writer.registers(&mut queues, behind(0));
-    let join = QueueMessage::JoinOthers(NODE, Ticket::new("7"));
     assert_eq!(
         messages(&mut queues),
-        [join, QueueMessage::SetIntent(number, None)]
+        [QueueMessage::SetIntent(number, None)]
     );
 }
 
@@ -567,10 +566,11 @@ fn a_waiter_for_two_names_moves_to_the_queue_of_the_taken_one() {
 }
 
 #[test]
-fn a_denied_head_joins_the_other_queues_once_unless_it_is_a_standby_on_healthy_nodes() {
+fn a_denied_head_joins_the_other_queues_once_unless_all_nodes_are_near_and_healthy() {
     let claim = Claim::mutex("job");
     for (is_notified, health, joins) in [
-        (true, QueueNodeHealth::All, true),
+        (true, QueueNodeHealth::All, false),
+        (true, QueueNodeHealth::Partial, true),
         (false, QueueNodeHealth::All, false),
         (false, QueueNodeHealth::Partial, true),
     ] {
@@ -609,6 +609,7 @@ fn a_head_that_has_joined_all_queues_leaves_them_all() {
         head.fails(&mut queues, TAKEN, "taken");
         head.registers(&mut queues, ours());
         head.fails(&mut queues, TAKEN, "taken");
+        head.begin_registration(&mut queues, NODE, Epoch::FIRST, QueueNodeHealth::Partial);
         head.registers(&mut queues, behind(0));
         if has_follower {
             next.waits_behind(&mut queues, 1);
