@@ -436,7 +436,7 @@ impl NodeGroup {
     >(
         &self,
         nodes: NodeSet,
-        command: &Command<A>,
+        command_for: &dyn Fn(NodeId) -> Command<A>,
         ttl: Ttl,
         sent_at: Moment,
         handle: H,
@@ -446,7 +446,7 @@ impl NodeGroup {
             link.mux.limit_stall_timeout(timeouts.stalled);
             let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
-            link.mux.send(command.clone()).map(move |reply| {
+            link.mux.send(command_for(node)).map(move |reply| {
                 handle(node, filter_renewal(&tracker, node, &link, sent_at, reply))
             })
         })

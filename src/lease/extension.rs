@@ -25,6 +25,7 @@ impl SharedLease {
             self.update_state(|hold, now| (now, hold.begin_extension(ttl, now)));
         let deadline = deadline.ok_or_else(|| already_ended_error(nodes, claim))?;
         let command = extend(claim, &self.token, ttl);
+        let command = |_| command.clone();
         let lease = Arc::downgrade(self);
         let all = nodes.settings.quorum.all_nodes();
         let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, move |node, reply| {

@@ -15,8 +15,8 @@ use crate::node::{
     Command, KeyReply, Release, delete_by_value, extend, extend_by_value, extend_exactly,
 };
 use crate::protocol::token_lock::{
-    ExtensionOutcome, ReleaseOutcome, confirmed_token, excluded_nodes, extension_outcome,
-    release_outcome,
+    ExtensionOutcome, ReleaseOutcome, confirmed_token, earliest_counted_ms, excluded_nodes,
+    extension_outcome, release_outcome,
 };
 use crate::protocol::{NodeSet, Round, SetStatus};
 use crate::types::{Claim, KeySet, NodeId, Token};
@@ -60,18 +60,23 @@ impl TokenKeys<'_> {
 
     /// Like [`extend`](Self::extend), when only the lock's value is known. A value does not say when
     /// the lock was requested. So all nodes are asked, and each is judged by the token that it
-    /// returns.
+    /// has.
     ///
     /// # Cancel safety
     ///
     /// When the future is dropped, some nodes may have extended the keys.
     pub(crate) async fn extend_by_value(&self, terms: LeaseTerms) -> Result<(), ExtendError> {
-        let tracker = Arc::clone(&self.coordinator.nodes.tracker);
+        let tracker = &self.coordinator.nodes.tracker;
+        let command = |node| {
+            let earliest_ms = tracker.read(|it| earliest_counted_ms(it, node));
+            extend_by_value(self.claim, &self.token, terms.ttl, earliest_ms)
+        };
+        // Check each reply too, because we may learn of a rollback only after sending.
+        let tracker = Arc::clone(tracker);
         let counted = move |node, reply: Extended| {
             let excluded = |token: &Token| tracker.read(|it| excluded_nodes(it, token));
             Ok(reply?.filter(|token| !excluded(token).contains(node)))
         };
-        let command = extend_by_value(self.claim, &self.token, terms.ttl);
         self.set_expiry(terms, NodeSet::EMPTY, &command, counted, |_| {})
             .await
     }
@@ -87,17 +92,23 @@ impl TokenKeys<'_> {
         let token = self.token.clone();
         let counted =
             move |_, reply: Reply<KeyReply>| Ok((reply? == KeyReply::Yes).then(|| token.clone()));
-        self.set_expiry(terms, excluded, command, counted, handle_missed)
-            .await
+        self.set_expiry(
+            terms,
+            excluded,
+            &|_| command.clone(),
+            counted,
+            handle_missed,
+        )
+        .await
     }
 
-    /// Sends `command` to all but the `excluded` nodes. Succeeds if a quorum has set the expiry, and
+    /// Sends its command to all but the `excluded` nodes. Succeeds if a quorum has set the expiry, and
     /// at least `min_validity` remains. Then restores the key on the nodes that deny.
     async fn set_expiry<A: AsVote>(
         &self,
         terms: LeaseTerms,
         excluded: NodeSet,
-        command: &Command<A>,
+        command_for: &(dyn Fn(NodeId) -> Command<A> + Sync),
         counted: impl Fn(NodeId, Reply<A>) -> Extended + Clone + Send + 'static,
         handle_missed: impl Fn(NodeId) + Clone + Send + 'static,
     ) -> Result<(), ExtendError> {
@@ -114,10 +125,13 @@ impl TokenKeys<'_> {
         let restoring = restores.begin_round(self.claim, &self.token, expiry);
         let targets = quorum.all_nodes().without(excluded);
         let handle_failure = handle_missed.clone();
-        let mut fanout =
-            nodes.send_extension(targets, command, terms.ttl, sent_at, move |node, reply| {
-                counted(node, reply).inspect_err(|_| handle_failure(node))
-            });
+        let mut fanout = nodes.send_extension(
+            targets,
+            command_for,
+            terms.ttl,
+            sent_at,
+            move |node, reply| counted(node, reply).inspect_err(|_| handle_failure(node)),
+        );
         let sent = fanout.pending.iter().map(|(node, _)| *node).collect();
         quorum
             .all_nodes()

@@ -29,6 +29,13 @@ pub fn excluded_nodes(snapshot: &Snapshot, token: &Token) -> NodeSet {
     snapshot.nodes_rolled_back_since(requested_at_ms.unwrap_or(0) * 1000)
 }
 
+/// Returns the earliest timestamp of a token, in milliseconds since 1970, for which `node` is not
+/// [excluded](excluded_nodes). The node must not extend an older key, or callers with the same value
+/// would keep a released key alive for ever.
+pub fn earliest_counted_ms(snapshot: &Snapshot, node: NodeId) -> u64 {
+    snapshot.rolled_back_at(node).map_or(0, |at| at / 1000 + 1)
+}
+
 /// The result of an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExtensionOutcome {

@@ -229,16 +229,20 @@ fn leave_taken(redis: &mut Redis<'_>) -> Reply {
 }
 
 fn of_value(redis: &mut Redis<'_>) -> Reply {
-    let [ttl, values @ ..] = redis.arguments else {
+    let [ttl, earliest, values @ ..] = redis.arguments else {
         return Reply::Nil;
     };
     let ttl = parse_integer_part(ttl);
+    let is_recent = |digits: &[u8]| {
+        let timestamp = i64::from_str_radix(&String::from_utf8_lossy(&digits[..12]), 16);
+        timestamp.unwrap_or(0) >= parse_integer_part(earliest)
+    };
     let mut answers = Vec::new();
     for (key, value) in redis.keys.iter().zip(values) {
         let token = get_string(redis, key).unwrap_or_default();
         let is_of_value = token
             .strip_prefix(&value[..])
-            .is_some_and(|digits| digits.len() == 32 && digits[12] == b'8');
+            .is_some_and(|digits| digits.len() == 32 && digits[12] == b'8' && is_recent(digits));
         let is_done = is_of_value && (ttl == 0 || pttl(redis, key) <= ttl);
         if is_done && ttl == 0 {
             redis.call(&[b"DEL", key]);

@@ -19,7 +19,7 @@ const BEGUN: WallTime = WallTime(1_800_000_000_000_000);
 /// Two owners. The scripts know readers by the colon and the 32 digits.
 const X: &str = "x:00000000000000000000000000000001";
 /// The second was taken with a value.
-const Y: &str = "y:00000000000080000000000000000002";
+const Y: &str = "y:01a3185c500080000000000000000002";
 
 /// Templates of script calls: a script, its keys and its arguments. Bars separate the alternatives
 /// for a word; `X` and `Y` are the owners, and `L` is one of two locks. There are few names, so
@@ -46,7 +46,11 @@ static CALLS: [(&LazyLock<LuaScript>, &str, &str); 18] = [
         "slot:0:s|slot:1:s permits",
         "40|300 X|Y X|Y 2|3",
     ),
-    (&OF_VALUE, "a b", "0|100|300 x:|y: y:"),
+    (
+        &OF_VALUE,
+        "a b",
+        "0|100|300 0|1800000000000|1800000000001 x:|y: y:",
+    ),
     (&RELEASE, "L", "X|Y 20 queue:L"),
     (&RELEASE_MANY, "a b", "20 X|Y queue:a X|Y queue:b"),
     (&RELEASE_SHARED, "L b", "20 X|Y queue:L X|Y ''|queue:b"),

@@ -3,10 +3,12 @@
 --
 -- KEYS[i]    a lock
 -- ARGV[1]    time to live from now, in milliseconds; 0 to release the locks
--- ARGV[1+i]  the value, with the colon that follows it
+-- ARGV[2]    the earliest timestamp of a token, in milliseconds since 1970; older locks are skipped
+-- ARGV[2+i]  the value, with the colon that follows it
 -- Returns    a list with the token of each lock. An entry is empty if nothing was done: the lock is
---            free, has another value, was not acquired with a value, or has a longer TTL.
-local ttl, answers = tonumber(ARGV[1]), {}
+--            free, has another value, was not acquired with a value, is too old, or has a longer
+--            TTL.
+local ttl, earliest, answers = tonumber(ARGV[1]), tonumber(ARGV[2]), {}
 for i, key in ipairs(KEYS) do
   -- Use pcall, because GET fails on another type. Any other error is returned.
   local token = redis.pcall('GET', key)
@@ -14,8 +16,9 @@ for i, key in ipairs(KEYS) do
     return token
   end
   -- The value is followed by 32 digits. The 13th digit distinguishes a user-supplied value from an
-  -- owner label.
-  local is_of_value = type(token) == 'string' and string.sub(token, 1, -33) == ARGV[1 + i] and string.sub(token, -20, -20) == '8'
+  -- owner label, and the first 12 are the timestamp.
+  local is_of_value = type(token) == 'string' and string.sub(token, 1, -33) == ARGV[2 + i] and string.sub(token, -20, -20) == '8'
+    and (tonumber('0x' .. string.sub(token, -32, -21)) or 0) >= earliest
   answers[i] = ''
   if is_of_value and ttl == 0 then
     redis.call('DEL', key)

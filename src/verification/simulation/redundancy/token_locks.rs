@@ -44,6 +44,39 @@ fn a_rolled_back_node_counts_by_value_only_for_later_locks() {
     });
 }
 
+/// Most nodes load a snapshot with a lock, whose holder keeps trying to extend it. The bug: each
+/// refused extension prolonged the keys, so that no client ever got the lock again.
+#[test]
+fn a_refused_extension_by_value_prolongs_no_key_on_a_rolled_back_node() {
+    check_all_layouts(async |site| {
+        let servers = site.fleet.network.servers();
+        let lock = site.client.token_lock("job").unwrap();
+        let _ = lock.take(VALUE, SECOND * 30).await.unwrap();
+        sleep(FAR_DELAY * 2).await;
+        let most = &servers[..=servers.len() / 2];
+        let backups: Vec<_> = most.iter().map(|it| it.with(|it| it.snapshot())).collect();
+        sleep(RESTORE_PAUSE).await;
+        for (server, backup) in most.iter().zip(backups) {
+            server.crash();
+            server.restart(Data::Saved(backup));
+        }
+        sleep(SECOND * 5).await;
+        let extended = lock.extend_of_value(VALUE, HOUR).await;
+        assert!(
+            matches!(extended, Err(ExtendError::Lost { .. })),
+            "{extended:?}"
+        );
+        sleep(SECOND * 20).await;
+        site.wait_until_all_nodes_vote().await;
+        Vec::from_iter(
+            lock.take("successor", HOUR)
+                .await
+                .err()
+                .map(|it| it.to_string()),
+        )
+    });
+}
+
 /// The first node misses the `shorten`. The lock is then extended by another client, and must keep
 /// that node.
 #[test]
