@@ -36,9 +36,9 @@ const NEW_NODES_HINT: &str = "; call `Redlock::ready` to wait until the quaranti
     production it lets two clients hold one lock)";
 
 /// The remedy for a token lock that is denied although it has no known holder.
-const LEFTOVER_KEYS_HINT: &str = "; enough nodes have answered, but other keys deny the lock: if \
-    they are leftover keys of earlier locks, `redlock inspect` shows them, and `redlock break` \
-    removes them";
+const LEFTOVER_KEYS_HINT: &str = "; enough nodes have answered, but other keys deny the lock: it \
+    may be held while a node is away, or leftover keys of earlier locks may block it; `redlock \
+    inspect` shows the keys, and `redlock break` removes them once no client uses them";
 
 /// One node's vote in one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

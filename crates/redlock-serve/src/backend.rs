@@ -529,9 +529,10 @@ impl LockHandle {
             Ok(Err(error)) => return Err(Refusal::UnsupportedOnQuorum(error.to_string())),
             // An attempt is also retried for as long as keys without a holder deny it.
             Err(_) => Refusal::Outage(format!(
-                "no quorum for {:?} within {:?}. Either too few nodes answered: run `redlock \
-                 doctor` for details. Or leftover keys of earlier locks block this name: `redlock \
-                 inspect` shows them, and `redlock break` removes them",
+                "no quorum for {:?} within {:?}. Either too few nodes answered, and the lock may \
+                 be held: run `redlock doctor` for details. Or all nodes work, and leftover keys of \
+                 earlier locks block this name: `redlock inspect` shows them, and `redlock break` \
+                 removes them",
                 self.name,
                 self.backend().timeout
             )),
