@@ -172,7 +172,8 @@ impl TokenLock {
     ///
     /// # Errors
     ///
-    /// The same errors as [`extend`](Self::extend).
+    /// The same errors as [`extend`](Self::extend). After [`ExtendError::NoQuorum`], either the old
+    /// or the new expiry may apply.
     ///
     /// # Cancel safety
     ///
