@@ -208,6 +208,7 @@ impl Snapshot {
             && view.record.is_declared_new
             && view.record.unused_since.is_none();
         self.views[node.0] = Some(view);
+        self.left.remove(node);
         self.derive_eligibility();
     }
 }

@@ -17,7 +17,11 @@ impl Snapshot {
     pub(super) fn compute_membership(&self, created_at: Moment, now: Moment) -> Option<Membership> {
         let ids: Vec<_> = self.nodes().map(|node| self.record_id(node)).collect();
         let seen: NodeSet = self.observed_views().map(|(node, _)| node).collect();
-        let has_duplicate = seen.iter().any(|node| ids[..node.0].contains(&ids[node.0]));
+        let seen = seen.without(self.left);
+        let has_duplicate = seen.iter().any(|node| {
+            let mut earlier = seen.iter().take_while(|other| *other != node);
+            earlier.any(|other| ids[other.0] == ids[node.0])
+        });
         if has_duplicate || !self.settings.quorum.is_met_by(seen) {
             return None;
         }

@@ -296,13 +296,16 @@ impl EligibilityState {
         self.clock_guard.last_reading(node)
     }
 
-    /// Ends all connections, and forgets what was announced on them. Our next membership then
+    /// Ends all connections, and forgets our membership and what was announced on them. Like a new
+    /// client, we then announce only servers that we have seen since. Our next membership thus
     /// inherits no priority, and shuts out nobody if a name leads back to one of these servers.
     fn leave_all_servers(&mut self) -> Effects {
         for connection in self.connections.values_mut() {
             connection.phase = Phase::Closing(CloseReason::NamesMoved);
         }
         let snapshot = Arc::make_mut(&mut self.snapshot);
+        snapshot.membership = Membership::default();
+        snapshot.left = snapshot.settings.quorum.all_nodes();
         for view in snapshot.views.iter_mut().flatten() {
             view.announced_membership = Membership::default();
         }

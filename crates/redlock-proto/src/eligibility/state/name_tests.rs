@@ -170,6 +170,29 @@ fn a_client_that_has_left_does_not_shut_out_the_correct_clients_when_it_returns(
     assert!((0..3).all(|node| correct.grant_counts(node, at(2))));
 }
 
+/// The third name of a misled client leads home again just as the client leaves, and connects first.
+/// The bug: the client announced its old list there again, whose age its mixed list then inherited.
+#[test]
+fn a_client_that_leaves_does_not_shut_out_the_correct_clients_if_one_name_leads_home() {
+    let names = [Foreign, Foreign, Gone];
+    let mut run = Run::new(Changed, &names, Timing::PLAIN, Quorum::majority(3));
+    let mut correct = Client::new(settings(3), at(0));
+    correct.observe_all(&mut run.servers, at(0));
+    assert_eq!(run.finish(), Leaves);
+    let misled = &mut run.client;
+    (0..3).for_each(|node| misled.disconnect(node, at(1)));
+    for _ in 0..2 {
+        let _ = misled.observe(2, &mut run.servers[2], at(1));
+    }
+    let mut foreign = [7, 8].map(Server::declared_new);
+    for second in 2..4 {
+        misled.observe_all(&mut foreign, at(second));
+        let _ = misled.observe(2, &mut run.servers[2], at(second));
+    }
+    correct.observe_all(&mut run.servers, at(4));
+    assert!((0..3).all(|node| correct.grant_counts(node, at(4))));
+}
+
 /// When the lookups of a run take place, and when another client first uses the [`New`] servers.
 #[derive(Clone, Copy, Debug)]
 struct Timing {
