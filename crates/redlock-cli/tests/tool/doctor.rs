@@ -158,7 +158,7 @@ fn a_node_that_has_skipped_part_of_its_append_only_file_is_a_problem() {
         return crate::support::report_skipped("this server replays its file without an ACL check");
     }
     let advice = "…`user default off ~* &* +@all`…";
-    let expected = problem(&scene, 1, "failed to replay…", advice);
+    let expected = problem(&scene, 1, "may have failed to replay…", advice);
     examine(&scene, "", 1, &expected);
 }
 

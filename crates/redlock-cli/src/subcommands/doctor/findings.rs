@@ -249,8 +249,9 @@ fn eviction_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     })
 }
 
-/// Returns a finding for durable nodes that have not loaded their whole append-only file. They have
-/// no replicas, so nothing else explains their errors.
+/// Returns a finding for durable nodes that may not have loaded their whole append-only file. They
+/// have no replicas, so only an earlier replication link of the same process explains their errors
+/// otherwise.
 fn replay_errors_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     let names = node_names(nodes.iter().filter(|node| {
         let facts = node.facts.as_ref();
@@ -259,11 +260,14 @@ fn replay_errors_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
     (!names.is_empty()).then(|| {
         problem(
             names,
-            "failed to replay part of its append-only file, so it loses locks at each restart"
+            "may have failed to replay part of its append-only file, and then loses locks at each \
+             restart"
                 .to_owned(),
             "Give the user `default` all permissions in redis.conf or the ACL file, even if it is \
              disabled: `user default off ~* &* +@all`. If it has them, the server's log names the \
-             commands that failed. This finding remains until the server restarts without errors.",
+             commands that failed, and `BGREWRITEAOF` removes them from the file. An error on an earlier \
+             replication link looks the same. This finding remains until the server restarts without \
+             errors.",
         )
     })
 }
