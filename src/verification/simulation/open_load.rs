@@ -62,6 +62,8 @@ pub(super) struct CallResult {
     pub(super) began: Duration,
     pub(super) returned: Duration,
     pub(super) error: Option<LockError>,
+    /// Whether the client had to observe its nodes again before the call could begin.
+    pub(super) had_stale_observations: bool,
 }
 
 pub(super) struct Client {
@@ -170,8 +172,12 @@ impl Service {
     /// Acquires, holds and releases a lock.
     pub(super) async fn call(self: Arc<Self>, call: Call) -> CallResult {
         let began = self.now();
+        let next = &self.clients[self.calls.load(Ordering::Relaxed) % self.clients.len()];
+        let nodes = &next.redlock.coordinator.nodes;
+        let had_stale_observations = nodes.tracker.snapshot().has_stale_observations(nodes.now());
         let acquired = self.acquire(call).await;
         let result = CallResult {
+            had_stale_observations,
             began,
             returned: self.now(),
             error: acquired.as_ref().err().cloned(),

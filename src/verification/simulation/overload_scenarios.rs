@@ -55,7 +55,7 @@ async fn overload(
     service.assert_safe();
 
     let goodput = grants_per_second(&results, &period) / best;
-    let waits = results.iter().map(|result| result.returned - result.began);
+    let waits = results.iter().map(|result| counted_wait(result, call));
     let longest = waits.max().unwrap();
     let lost = count_lost(&holders);
     let case = format!(
@@ -79,6 +79,14 @@ async fn overload(
         errors.collect(),
         Vec::from_iter((!is_right).then_some(case)),
     )
+}
+
+/// Returns how long a call took. The time limit of a try begins only after the client has renewed
+/// stale observations, which takes up to a node timeout.
+fn counted_wait(result: &CallResult, call: Call) -> Duration {
+    let is_excused = call.options.is_single_attempt && result.had_stale_observations;
+    let took = result.returned - result.began;
+    took.saturating_sub(call.options.max_wait * u32::from(is_excused))
 }
 
 /// Overloads the nodes with calls for different locks. No lock is held, so no error may say so.
