@@ -425,7 +425,8 @@ impl NodeGroup {
     }
 
     /// Sends a command that extends keys to the given nodes. `sent_at` must have been sampled
-    /// before this call. Each reply that is awaited passes through `handle`.
+    /// before this call. Each reply that is awaited passes through `handle`, as a failure if its
+    /// grant does not count. `handle_failed` gets only the nodes on which the command itself failed.
     ///
     /// The stall timeout follows the command's `ttl` if that is shorter than the client's, so that
     /// a dead connection is replaced before the keys expire. No watchdog repeats an extension.
@@ -433,6 +434,7 @@ impl NodeGroup {
         A: AsVote,
         B: AsVote,
         H: Fn(NodeId, Reply<A>) -> Reply<B> + Clone,
+        F: Fn(NodeId) + Clone,
     >(
         &self,
         nodes: NodeSet,
@@ -440,13 +442,16 @@ impl NodeGroup {
         ttl: Ttl,
         sent_at: Moment,
         handle: H,
-    ) -> Fanout<impl Future<Output = Reply<B>> + Unpin + use<A, B, H>> {
+        handle_failed: F,
+    ) -> Fanout<impl Future<Output = Reply<B>> + Unpin + use<A, B, H, F>> {
         let timeouts = SilenceTimeouts::new(self.settings.node_timeout(), ttl);
         self.fan_out(nodes, Node::open_link, |node, link| {
             link.mux.limit_stall_timeout(timeouts.stalled);
             let tracker = Arc::clone(&self.tracker);
             let handle = handle.clone();
+            let handle_failed = handle_failed.clone();
             link.mux.send(command_for(node)).map(move |reply| {
+                let reply = reply.inspect_err(|_| handle_failed(node));
                 handle(node, filter_renewal(&tracker, node, &link, sent_at, reply))
             })
         })

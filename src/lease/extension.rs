@@ -28,7 +28,7 @@ impl SharedLease {
         let command = |_| command.clone();
         let lease = Arc::downgrade(self);
         let all = nodes.settings.quorum.all_nodes();
-        let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, move |node, reply| {
+        let handle = move |node, reply| {
             let vote = vote_of(&reply);
             if let Some(lease) = lease.upgrade() {
                 lease.handle_vote(node, vote, |hold, now| {
@@ -36,7 +36,8 @@ impl SharedLease {
                 });
             }
             reply
-        });
+        };
+        let mut fanout = nodes.send_extension(all, &command, ttl, sent_at, handle, |_| {});
         let limit = nodes.settings.node_timeout().min(sent_at.until(deadline));
         let decided = fanout.wait_for_decision(limit, |_, _| {}).await;
         // Keep handling the outstanding replies in the background. Without automatic renewal, they

@@ -124,13 +124,13 @@ impl TokenKeys<'_> {
         let expiry = sent_at + terms.ttl.as_duration();
         let restoring = restores.begin_round(self.claim, &self.token, expiry);
         let targets = quorum.all_nodes().without(excluded);
-        let handle_failure = handle_missed.clone();
         let mut fanout = nodes.send_extension(
             targets,
             command_for,
             terms.ttl,
             sent_at,
-            move |node, reply| counted(node, reply).inspect_err(|_| handle_failure(node)),
+            counted,
+            handle_missed.clone(),
         );
         let sent = fanout.pending.iter().map(|(node, _)| *node).collect();
         quorum

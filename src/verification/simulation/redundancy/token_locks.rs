@@ -128,6 +128,29 @@ fn a_failed_shorten_is_completed_once_the_lock_is_known_to_be_free() {
     });
 }
 
+/// The first node falls behind until its observations are too old for its grants to count. The bug:
+/// each `shorten` that it confirmed counted as missed, and the queries kept the node behind.
+#[test]
+fn a_shorten_that_a_slow_node_confirms_late_is_not_missed() {
+    check_all_layouts(async |site| {
+        let lock = site.client.token_lock("job").unwrap();
+        let token = lock.take(VALUE, HOUR).await.unwrap().token;
+        let tasks = &site.client.coordinator.missed_shortens;
+        let unused = tasks.available_permits();
+        // The round trip grows to 15 s, in steps so small that the node is never silent.
+        for _ in 0..150 {
+            site.fleet.network.route((0, 0)).modify(|route| {
+                route.delay_min += SECOND / 20;
+                route.delay_max += SECOND / 20;
+            });
+            lock.shorten(&token, HOUR / 2).await.unwrap();
+            sleep(SECOND / 4).await;
+        }
+        assert_eq!(tasks.available_permits(), unused);
+        Vec::new()
+    });
+}
+
 #[test]
 fn shutdown_does_not_await_a_missed_shorten_and_ends_its_task() {
     check_all_layouts(async |site| {
