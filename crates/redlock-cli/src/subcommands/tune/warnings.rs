@@ -15,13 +15,14 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     let ttl = settings.ttl();
     let node_timeout = settings.node_timeout();
     let shortest = rules::shortest_ttl(node_timeout, Duration::ZERO);
-    if let Verdict::Unsafe(_) = rules::judge_ttl(ttl, shortest) {
+    if let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest) {
         warnings.push(format!(
             "ttl: a lease of {} leaves little time to repeat a renewal with node_timeout = {}, so \
-             a short pause or network outage can end it; raise ttl, or lower node_timeout (see \
-             docs/configuration.md, \"Choose the TTL\")",
+             a short pause or network outage can end it; raise ttl to {}, or lower node_timeout \
+             (see docs/configuration.md, \"Choose the TTL\")",
             setting(ttl),
             setting(node_timeout),
+            setting(proposal),
         ));
     }
     let factor = clock_drift_factor(settings);
