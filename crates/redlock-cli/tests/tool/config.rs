@@ -49,6 +49,18 @@ fn check_warns_about_risky_drift_ttl_timeout_and_quorum_values() {
     }
 }
 
+/// The bug: the advice led to a `ttl` above `max_ttl`, which is invalid.
+#[test]
+fn check_names_max_ttl_if_the_proposed_ttl_exceeds_it() {
+    let short = "nodes = [\"redis://a\", \"redis://b\", \"redis://c\"]\nttl = \"1s\"\n";
+    for (max_ttl, names) in [("3s", "ttl and max_ttl"), ("10s", "ttl")] {
+        let ended = config(short, &format!("check r.toml --set max_ttl={max_ttl}"));
+        ended.prints(0, &format!("no mistakes…; raise {names} to 10s,…"));
+    }
+    let advised = "check r.toml --set ttl=10s --set max_ttl=10s --json";
+    assert_eq!(config(short, advised).json(0)["warnings"], json!([]));
+}
+
 #[test]
 fn config_show_prints_values_sources_derived_guarantees_and_warnings() {
     let settings = "nodes = [\"redis://a\", \"redis+sentinel://s1,s2,s3/b\", \"redis://10.0.0.3\"]\n\

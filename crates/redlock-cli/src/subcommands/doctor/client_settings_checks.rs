@@ -146,11 +146,7 @@ fn slow_round_trip_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<
     if p99 * ROUND_TRIPS_IN_TTL > ttl
         && let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest)
     {
-        let names = if proposal > settings.max_ttl() {
-            "ttl and max_ttl"
-        } else {
-            "ttl"
-        };
+        let names = rules::ttl_settings_to_raise(proposal, settings.max_ttl());
         findings.push(note(
             vec![slowest.name.clone()],
             format!(

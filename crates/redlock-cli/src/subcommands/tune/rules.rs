@@ -168,6 +168,14 @@ pub(super) fn judge_max_ttl(in_use: Duration, ttl: Duration) -> Verdict<Duration
     }
 }
 
+/// Names the settings that must be raised for `ttl` to be valid, for use in advice.
+pub(crate) fn ttl_settings_to_raise(ttl: Duration, max_ttl: Duration) -> &'static str {
+    match judge_max_ttl(max_ttl, ttl) {
+        Verdict::Unsafe(_) => "ttl and max_ttl",
+        Verdict::Keep | Verdict::Wasteful(_) => "ttl",
+    }
+}
+
 /// Judges `clock_drift_factor`. `apart` compares the rate of a node's clock with that of the local
 /// clock. It is a lower bound on their relative difference.
 pub(super) fn judge_clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> {

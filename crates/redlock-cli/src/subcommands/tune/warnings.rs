@@ -18,10 +18,11 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     if let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest) {
         warnings.push(format!(
             "ttl: a lease of {} leaves little time to repeat a renewal with node_timeout = {}, so \
-             a short pause or network outage can end it; raise ttl to {}, or lower node_timeout \
+             a short pause or network outage can end it; raise {} to {}, or lower node_timeout \
              (see docs/configuration.md, \"Choose the TTL\")",
             setting(ttl),
             setting(node_timeout),
+            rules::ttl_settings_to_raise(proposal, settings.max_ttl()),
             setting(proposal),
         ));
     }
