@@ -21,6 +21,7 @@ mod recipes {
     mod nightly_job_test;
     #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod server_shutdown;
+    #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod worker_shutdown;
 }
 

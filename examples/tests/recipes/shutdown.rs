@@ -268,7 +268,7 @@ async fn sigterm_stops_leader_and_follower_cleanly_and_frees_the_lock() {
     let mut tasks = JoinSet::new();
     for _ in 0..2 {
         let redlock = connect(cluster.urls()).await;
-        tasks.spawn(drain_on_sigterm(redlock.clone()));
+        tasks.spawn(drain_on_sigterm(redlock.clone(), async { Ok(()) }));
         tasks.spawn(async move { relay_outbox(&redlock).await });
     }
     let observer = connect(cluster.urls()).await;
@@ -284,4 +284,62 @@ async fn sigterm_stops_leader_and_follower_cleanly_and_frees_the_lock() {
         result.unwrap();
     }
     assert_eq!(observer.holder("lock:outbox").await.unwrap(), None);
+}
+
+/// Sends SIGTERM to a worker whose billing job waits 8 s for its first account, and whose own work
+/// needs `work_time`. Returns the worker's result, and the number of billed accounts.
+async fn stop_worker_during(work_time: Duration) -> (anyhow::Result<()>, u64) {
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let jobs = cluster.connect().await;
+    let other = cluster.connect().await;
+    let account = other.lock("lock:account:0").await.unwrap();
+    let work = redlock.lock("lock:work").await.unwrap();
+    let stop = stop_jobs(
+        jobs.clone(),
+        schedule_billing(&jobs, redlock.clone()).unwrap(),
+    );
+    let worker = tokio::spawn(drain_on_sigterm(redlock.clone(), stop));
+    tokio::time::pause();
+    while jobs.holder("lock:billing").await.unwrap().is_none() {
+        sleep(SECOND / 10).await;
+    }
+    tokio::time::resume();
+
+    kill_process(getpid(), Signal::TERM).unwrap();
+    let draining = timeout(PATIENCE, async {
+        while !jobs.is_draining() {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    draining.await.unwrap();
+    tokio::time::pause();
+    for (guard, time) in [(account, SECOND * 8), (work, work_time)] {
+        tokio::spawn(async move {
+            sleep(time).await;
+            drop(guard);
+        });
+    }
+    let grace_period = Duration::from_secs(30);
+    let result = timeout(grace_period, worker).await.unwrap().unwrap();
+    tokio::time::resume();
+    (result, redlock.stats().attempts.won - 1)
+}
+
+#[tokio::test]
+async fn a_worker_finishes_its_periodic_job_and_its_work_after_sigterm() {
+    let _turn = SIGNALS.lock().await;
+    let (result, billed) = stop_worker_during(SECOND * 20).await;
+    result.unwrap();
+    assert_eq!(billed, 20);
+}
+
+/// With a timeout of its own for each drain, the worker would need 35 s.
+#[tokio::test]
+async fn both_drains_of_a_worker_end_within_the_grace_period() {
+    let _turn = SIGNALS.lock().await;
+    let (result, billed) = stop_worker_during(SECOND * 60).await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("lock:work"), "{error}");
+    assert_eq!(billed, 20);
 }
