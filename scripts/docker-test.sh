@@ -36,13 +36,16 @@ remove_others() {
 }
 
 # Runs the README's chaos command with the README's settings file. The file and the report go into a temporary directory.
+# The first argument has further options.
 run_readme() (
+    further=$1
+    shift
     directory=$(mktemp -d)
     trap 'rm -rf "$directory"' EXIT
     sed -n '/^nodes = /,/^```/p' "$here"/README.md | sed '$d' >"$directory/redlock.toml"
     options=$(sed -n 's/^\$ redlock chaos //p' "$here"/README.md | sed "s|--config |&$directory/|; s|--report |&$directory/|")
     # shellcheck disable=SC2086 # a word for each option
-    [ -n "$options" ] && "$@" --quiet chaos $options
+    [ -n "$options" ] && "$@" --quiet chaos $options $further
 )
 
 docker_objects() {
@@ -54,7 +57,13 @@ docker info >/dev/null 2>&1 || fail "the Docker daemon does not answer: docker i
 if docker image inspect redlock-node:local >/dev/null 2>&1; then
     export REDLOCK_NODE_IMAGE="${REDLOCK_NODE_IMAGE:-redlock-node:local}"
 fi
-run_readme "$@" || fail "the README's run is not clean"
+run_readme '' "$@" || fail "the README's run is not clean"
+status=0
+message=$(run_readme '--set quorum=4 --min-availability 80' "$@" 2>&1) || status=$?
+case $status:$message in
+    1:*'below the --min-availability'*) ;;
+    *) fail "the README's run with a quorum of 4 has not failed for its availability: $message" ;;
+esac
 # shellcheck disable=SC2086 # a word for each option
 "${CARGO:-cargo}" test --manifest-path "$here/Cargo.toml" ${TESTED:--p redlock-examples} --test docker ||
     fail "the manual's Rust test has failed"
