@@ -13,6 +13,7 @@ pub async fn drain_on_sigterm(
     let deadline = Instant::now() + Duration::from_secs(25);
     let jobs = stop_jobs.await;
     let drained = redlock.drain(deadline - Instant::now()).await;
+    jobs?;
     ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
-    jobs
+    Ok(())
 }

@@ -286,6 +286,17 @@ async fn sigterm_stops_leader_and_follower_cleanly_and_frees_the_lock() {
     assert_eq!(observer.holder("lock:outbox").await.unwrap(), None);
 }
 
+/// Sends SIGTERM, and waits until the client of the schedules drains.
+async fn terminate_worker(jobs: &Redlock) {
+    kill_process(getpid(), Signal::TERM).unwrap();
+    let draining = timeout(PATIENCE, async {
+        while !jobs.is_draining() {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    draining.await.unwrap();
+}
+
 /// Sends SIGTERM to a worker whose billing job waits 8 s for its first account, and whose own work
 /// needs `work_time`. Returns the worker's result, and the number of billed accounts.
 async fn stop_worker_during(work_time: Duration) -> (anyhow::Result<()>, u64) {
@@ -306,13 +317,7 @@ async fn stop_worker_during(work_time: Duration) -> (anyhow::Result<()>, u64) {
     }
     tokio::time::resume();
 
-    kill_process(getpid(), Signal::TERM).unwrap();
-    let draining = timeout(PATIENCE, async {
-        while !jobs.is_draining() {
-            sleep(POLL_INTERVAL).await;
-        }
-    });
-    draining.await.unwrap();
+    terminate_worker(&jobs).await;
     tokio::time::pause();
     for (guard, time) in [(account, SECOND * 8), (work, work_time)] {
         tokio::spawn(async move {
@@ -342,4 +347,28 @@ async fn both_drains_of_a_worker_end_within_the_grace_period() {
     let error = result.unwrap_err().to_string();
     assert!(error.contains("lock:work"), "{error}");
     assert_eq!(billed, 20);
+}
+
+/// A run that uses up the deadline also cuts off the worker's own work.
+#[tokio::test]
+async fn a_worker_reports_a_cancelled_run_as_the_cause() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let jobs = cluster.connect().await;
+    let _work = redlock.lock("lock:work").await.unwrap();
+    let (report, mut events) = mpsc::unbounded_channel();
+    let job = jobs.periodic_job("lock:report").unwrap();
+    let schedule = job.run_every(SECOND, async move |_, _| {
+        report.send("begin")?;
+        std::future::pending::<anyhow::Result<()>>().await
+    });
+    let stop = stop_jobs(jobs.clone(), tokio::spawn(schedule.unwrap()));
+    let worker = tokio::spawn(drain_on_sigterm(redlock, stop));
+    events.recv().await.unwrap();
+
+    terminate_worker(&jobs).await;
+    tokio::time::pause();
+    let error = worker.await.unwrap().unwrap_err().to_string();
+    assert!(error.contains("lock:report"), "{error}");
 }
