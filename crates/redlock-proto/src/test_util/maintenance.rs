@@ -108,11 +108,14 @@ pub struct History {
     pub servers: usize,
     workload: Workload,
     list: NodeList,
-    /// The list before the last change.
-    previous: Option<NodeList>,
     /// The length of the longest retired list with a raised quorum. In a list that is not longer,
     /// a new id can cause the lockout that docs/operations.md describes.
     ambiguous_length: usize,
+    /// The lists before and after each change.
+    changes: Vec<(NodeList, NodeList)>,
+    /// Whether the nodes can take the last change for an earlier one to the same list. A new id can
+    /// then cause the refusal that docs/operations.md describes.
+    is_change_ambiguous: bool,
     /// Whether a node has lost its data after a change.
     has_new_ids: bool,
     /// Whether a rollback has followed that. Reversing it with a raised quorum can cause the brief
@@ -136,8 +139,9 @@ impl History {
             servers: nodes,
             workload,
             list,
-            previous: None,
             ambiguous_length: 0,
+            changes: Vec::new(),
+            is_change_ambiguous: false,
             has_new_ids: false,
             has_rolled_back_with_new_ids: false,
             choices: 0,
@@ -163,7 +167,9 @@ impl History {
         let listed = self.list.servers.clone();
         let length = listed.len();
         let spare = length - self.list.quorum;
-        match (operation, self.previous.clone()) {
+        let previous = self.changes.last().map(|(from, _)| from.clone());
+        let is_ambiguous = length <= self.ambiguous_length || self.is_change_ambiguous;
+        match (operation, previous) {
             (Operation::Grow, _) if length < LIST_MAX => {
                 let added = 1 + self.choose(LIST_MAX - length);
                 self.replace(&[], added, &[]);
@@ -199,10 +205,10 @@ impl History {
                 let servers = self.choose_servers(spare);
                 self.restart(&servers, Step::Start, &self.list.config());
             }
-            (Operation::RestartWithoutData, _) if spare > 0 && length > self.ambiguous_length => {
+            (Operation::RestartWithoutData, _) if spare > 0 && !is_ambiguous => {
                 let servers = self.choose_servers(spare);
                 self.restart(&servers, Step::StartEmpty, &self.list.config());
-                self.has_new_ids |= self.previous.is_some();
+                self.has_new_ids |= !self.changes.is_empty();
             }
             (Operation::RebootAll, _) if spare > 0 => {
                 for server in self.list.servers.clone() {
@@ -260,7 +266,11 @@ impl History {
         if self.list.has_raised_quorum() {
             self.ambiguous_length = self.ambiguous_length.max(self.list.servers.len());
         }
-        self.previous = Some(both.nodes);
+        self.is_change_ambiguous = intersect(&self.list, &next)
+            && self.changes.iter().any(|(from, to)| {
+                *to == next && *from != self.list && from.has_size_and_quorum_of(&self.list)
+            });
+        self.changes.push((both.nodes, next.clone()));
         self.list = next;
     }
 
@@ -322,6 +332,10 @@ impl NodeList {
         self.quorum > self.servers.len() / 2 + 1
     }
 
+    fn has_size_and_quorum_of(&self, other: &Self) -> bool {
+        self.servers.len() == other.servers.len() && self.quorum == other.quorum
+    }
+
     /// The configuration of a client that has only this list.
     pub fn config(&self) -> Config {
         Config {
@@ -350,6 +364,12 @@ impl NodeList {
         let others = self.servers.iter().filter(|ours| !servers.contains(ours));
         others.count() >= self.quorum
     }
+}
+
+/// Whether every quorum of `list` shares a server with every quorum of `other`.
+pub fn intersect(list: &NodeList, other: &NodeList) -> bool {
+    list.quorums()
+        .all(|quorum| !other.has_quorum_without(&quorum))
 }
 
 impl Config {

@@ -5,12 +5,14 @@
 //! - No forgotten client has a quorum that is disjoint from a quorum of the list in use. A forgotten
 //!   client has a former list or a subset of it, with any quorum, and may be of version 0.1.5.
 //!
-//! The first check has two exceptions:
+//! The first check has three exceptions:
 //!
 //! 1. A list with a raised quorum is retired, and a node of a list that is not longer then loses its
 //!    data. The histories leave that out.
 //! 2. A change is rolled back after a node has lost its data, the quorum is raised, and the rollback
 //!    is reversed. Clients with both lists may then count as retired for [`BRIEF_REFUSAL`].
+//! 3. Two changes lead to one list from different lists of one size and quorum, the second of which
+//!    intersects it, and a node then loses its data. The histories leave that out.
 //!
 //! The second check has these exceptions, in which only the rules for mistaken lists apply:
 //!
@@ -34,7 +36,7 @@ use proptest::test_runner::RngSeed;
 use super::released_rule;
 use crate::fixtures::{Client, Server};
 use crate::maintenance::{
-    BRIEF_REFUSAL, Config, History, NodeList, OPERATIONS_MAX, Operation, Step, Workload,
+    BRIEF_REFUSAL, Config, History, NodeList, OPERATIONS_MAX, Operation, Step, Workload, intersect,
 };
 use crate::types::{Moment, NodeId, Ttl};
 use crate::{ChangeProgress, EligibilitySettings, MembershipRefusal, NodeView, Quorum, QuorumSize};
@@ -336,11 +338,6 @@ impl Servers {
         }
         Ok(())
     }
-}
-
-fn intersect(list: &NodeList, other: &NodeList) -> bool {
-    list.quorums()
-        .all(|quorum| !other.has_quorum_without(&quorum))
 }
 
 /// A list that a forgotten client may have.

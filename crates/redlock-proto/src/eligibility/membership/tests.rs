@@ -366,6 +366,47 @@ fn a_change_that_resembles_a_completed_one_does_not_inherit_its_progress() {
     }
 }
 
+/// Five nodes shrink to four, grow to five with `e`, and shrink again. A client that has not seen
+/// `e` yet announces the last change in a form that also fits the first one. That change is then
+/// done at once, and never removes the second one. Pins the limit that docs/operations.md describes.
+#[test]
+fn a_second_change_to_one_list_that_is_taken_for_the_first_refuses_new_ids() {
+    let back = "3 of a b c d e > 3 of a b c d";
+    let shrunk = Node::new().changed("3 of a b c d x > 3 of a b c d");
+    let grown = shrunk.later(150).changed("3 of a b c d > 3 of a b c d e");
+    for (first_form, refusal) in [
+        (back, None),
+        (
+            "3 of a b c d ~ > 3 of a b c d",
+            Some(MembershipRefusal::Retired),
+        ),
+    ] {
+        let node = grown.later(150).announced(first_form).changed(back);
+        assert_eq!(node.refusal("3 of a b c d"), None);
+        assert_eq!(node.refusal("3 of a b c y"), refusal, "{first_form}");
+    }
+}
+
+/// Why that last change must inherit its progress: a client of the first change that sees `x` at
+/// last looks the same. If its change began again, it would close, and remove the second one.
+#[test]
+fn a_forgotten_client_that_sees_a_removed_node_again_does_not_remove_the_next_change() {
+    let first = "3 of a b c d ~ > 3 of a b c d";
+    let second = "3 of a b c d > 3 of a b c d e";
+    let mut node = Node::new().changed(first);
+    for _ in 0..20 {
+        node = node.announced(first).announced_closed(second);
+    }
+    assert_eq!(node.progress(second), Some(ChangeProgress::Done));
+    let node = node
+        .used(first, 40)
+        .used("3 of a b c d x > 3 of a b c d", 10);
+    assert_eq!(
+        node.later(36).refusal("3 of a b c d x"),
+        Some(MembershipRefusal::Retired)
+    );
+}
+
 /// The bug: the change under the other id excluded all clients but those of the old list for ever,
 /// because nobody could end it.
 #[test]
