@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::super::error::ClusterError;
 use super::ClientFault;
-use super::docker::{inspect, names_with_labels, run_docker, start_if_stopped};
+use super::docker::{inspect, names_with_labels, pause, run_docker, start_if_stopped};
 
 /// The `docker inspect` template that prints a line for each network of a container: the network,
 /// the container's address, its configured address, and its aliases, separated by commas.
@@ -106,11 +106,10 @@ impl ClientContainer {
     ///
     /// [`ClusterError::Docker`] if the `docker` command fails.
     pub fn apply(&self, fault: ClientFault) -> Result<(), ClusterError> {
-        let action = match fault {
-            ClientFault::Pause => "pause",
-            ClientFault::Kill => "kill",
-        };
-        run_docker(&[action, &self.name]).map(drop)
+        match fault {
+            ClientFault::Pause => pause(&self.name),
+            ClientFault::Kill => run_docker(&["kill", &self.name]).map(drop),
+        }
     }
 
     /// Resumes a paused container, or starts a killed one.

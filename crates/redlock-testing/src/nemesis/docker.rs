@@ -8,6 +8,10 @@ use super::super::error::ClusterError;
 /// The option that marks the temporary containers and networks of this crate.
 pub(super) const LABEL: &str = "--label=redlock-quorum=temporary";
 
+/// Advice that is added to the error if runc has given up freezing a container.
+const FREEZE_HINT: &str = "a process cannot be paused while it waits for a busy disk, so stop \
+                           other writes to Docker's disk, such as builds";
+
 /// Returns the output of a `docker inspect` template for a container.
 pub(super) fn inspect(name: &str, template: &str) -> Result<String, ClusterError> {
     let arguments = ["inspect", "--type", "container", "--format", template, name];
@@ -26,6 +30,24 @@ pub(super) fn names_with_labels(labels: &[&str]) -> Result<Vec<String>, ClusterE
     let mut names: Vec<String> = run_docker(&arguments)?.lines().map(String::from).collect();
     names.sort_unstable();
     Ok(names)
+}
+
+/// Freezes all processes of a container. A failure is not retried: a late pause would still end at
+/// its planned time, so a chaos run could be clean without having tested it.
+pub(super) fn pause(name: &str) -> Result<(), ClusterError> {
+    let result = run_docker_with_plain_error(&["pause", name]);
+    result.map(drop).map_err(|detail| pause_error(name, detail))
+}
+
+fn pause_error(name: &str, detail: String) -> ClusterError {
+    ClusterError::Docker {
+        command: format!("docker pause {name}"),
+        detail: if detail.contains("unable to freeze") {
+            format!("{detail}; {FREEZE_HINT}")
+        } else {
+            detail
+        },
+    }
 }
 
 /// Resumes a paused container, and starts a stopped one.
@@ -74,4 +96,21 @@ fn docker_output(arguments: &[&str]) -> Result<Output, String> {
         .stdin(Stdio::null())
         .output();
     output.map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_pause_names_the_disk_only_if_the_freeze_has_failed() {
+        for (detail, names_disk) in [
+            ("OCI runtime pause failed: unable to freeze: unknown", true),
+            ("container 18f1e903 is not running", false),
+        ] {
+            let message = pause_error("node", detail.to_owned()).to_string();
+            assert!(message.contains(detail), "{message}");
+            assert_eq!(message.contains("busy disk"), names_disk, "{message}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use super::super::resp::{self, Reply};
 use super::super::server::Data;
 use super::super::wait::poll_with_timeout;
 use super::docker::{
-    LABEL, inspect, log_tail, names_with_labels, run_docker, run_docker_with_plain_error,
+    LABEL, inspect, log_tail, names_with_labels, pause, run_docker, run_docker_with_plain_error,
     start_if_stopped,
 };
 use super::docker_network::TemporaryNetwork;
@@ -365,7 +365,7 @@ impl Nodes for DockerNodes {
                 run_docker(&["kill", name])?;
                 self.start_container(node, *data)?;
             }
-            Nemesis::Pause => drop(run_docker(&["pause", name])?),
+            Nemesis::Pause => pause(name)?,
             Nemesis::Cut => drop(run_docker(&["network", "disconnect", network, name])?),
             Nemesis::MemoryFull => self.memory.force_out_of_memory(self, node)?,
             Nemesis::FlushAll => send_checked(self, node, &["FLUSHALL"])?,
