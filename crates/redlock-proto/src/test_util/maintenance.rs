@@ -113,9 +113,6 @@ pub struct History {
     ambiguous_length: usize,
     /// The lists before and after each change.
     changes: Vec<(NodeList, NodeList)>,
-    /// Whether the nodes can take the last change for an earlier one to the same list. A new id can
-    /// then cause the refusal that docs/operations.md describes.
-    is_change_ambiguous: bool,
     /// Whether a node has lost its data after a change.
     has_new_ids: bool,
     /// Whether a rollback has followed that. Reversing it with a raised quorum can cause the brief
@@ -141,7 +138,6 @@ impl History {
             list,
             ambiguous_length: 0,
             changes: Vec::new(),
-            is_change_ambiguous: false,
             has_new_ids: false,
             has_rolled_back_with_new_ids: false,
             choices: 0,
@@ -168,7 +164,7 @@ impl History {
         let length = listed.len();
         let spare = length - self.list.quorum;
         let previous = self.changes.last().map(|(from, _)| from.clone());
-        let is_ambiguous = length <= self.ambiguous_length || self.is_change_ambiguous;
+        let is_ambiguous = length <= self.ambiguous_length || self.is_last_change_ambiguous();
         match (operation, previous) {
             (Operation::Grow, _) if length < LIST_MAX => {
                 let added = 1 + self.choose(LIST_MAX - length);
@@ -266,12 +262,20 @@ impl History {
         if self.list.has_raised_quorum() {
             self.ambiguous_length = self.ambiguous_length.max(self.list.servers.len());
         }
-        self.is_change_ambiguous = intersect(&self.list, &next)
-            && self.changes.iter().any(|(from, to)| {
-                *to == next && *from != self.list && from.has_size_and_quorum_of(&self.list)
-            });
         self.changes.push((both.nodes, next.clone()));
         self.list = next;
+    }
+
+    /// Whether the nodes can take the last change for an earlier one to the same list. A new id can
+    /// then cause the refusal that docs/operations.md describes.
+    fn is_last_change_ambiguous(&self) -> bool {
+        let Some(((old, new), earlier)) = self.changes.split_last() else {
+            return false;
+        };
+        intersect(old, new)
+            && earlier
+                .iter()
+                .any(|(from, to)| to == new && from != old && from.has_size_and_quorum_of(old))
     }
 
     /// A rolling deploy, in which clients with either configuration run side by side.
