@@ -23,10 +23,20 @@ pub(crate) struct LockFigures {
     /// For a lock in steady use, the longest time without an acquisition. For any other lock, the
     /// longest time from a fault that made it expire to its next acquisition.
     pub(crate) longest_gap: Duration,
+    /// All periods of which `longest_gap` is the longest.
+    gaps: Vec<Range<u64>>,
     /// The time from the healing of the last fault until the lock was held, if it was held again.
     pub(crate) recovery: Option<Duration>,
     /// Whether the lock was not held again, although the service may still have work for it.
     pub(crate) is_abandoned: bool,
+}
+
+impl LockFigures {
+    /// Returns the longest gap, counting only the time before `end`.
+    pub(super) fn longest_gap_until(&self, end: u64) -> Duration {
+        let gaps = self.gaps.iter().map(|gap| gap.start..gap.end.min(end));
+        gaps.map(|gap| length_of(&gap)).max().unwrap_or_default()
+    }
 }
 
 /// Returns the figures of each group of locks, the most used first.
@@ -76,6 +86,7 @@ pub(super) fn lock_figures(
             hits: hits.clone().count(),
             takeovers: hits.filter(|hit| hit.was_taken_over()).count(),
             longest_gap: gaps.iter().map(length_of).max().unwrap_or_default(),
+            gaps,
             recovery: resumed.map(|hold| length_of(&(healed_at..hold.from))),
             is_abandoned: has_work && resumed.is_none(),
         });

@@ -1,6 +1,9 @@
 //! The user's thresholds, such as `--max-gap`. A missed threshold fails the run even if the lock
 //! kept all of its guarantees.
 
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use redlock_console::output;
@@ -24,7 +27,8 @@ struct Figures<'a> {
     share: f64,
     gap: Duration,
     losses: usize,
-    slowest_service_lock: Option<&'a LockFigures>,
+    /// The longest gap of the service, and the name of that lock.
+    service_gap: Option<(Duration, &'a str)>,
 }
 
 impl Thresholds {
@@ -35,15 +39,17 @@ impl Thresholds {
             share: judgement.availability.share * 100.0,
             gap: judgement.availability.longest_gap(),
             losses: judgement.counts.losses,
-            slowest_service_lock: judgement.slowest_service_lock(),
+            service_gap: judgement
+                .slowest_service_lock()
+                .map(|one| (one.longest_gap, one.lock.as_str())),
         });
         let failures = log.failed_injections.iter().map(|one| one.at);
         let Some(departed_at) = failures.chain(log.overrun_at).min() else {
             judgement.failures.extend(missed);
             return;
         };
-        let earlier = self.describe_missed(Figures::until(departed_at, log, scenario));
-        if !earlier.is_empty() {
+        let earlier = Figures::until(departed_at, log, scenario, &judgement.service_locks);
+        if !self.describe_missed(earlier).is_empty() {
             judgement.failures.extend(missed);
             return;
         }
@@ -61,14 +67,14 @@ impl Thresholds {
         } = figures;
         let mut missed = Vec::new();
         if let Some(most) = self.max_service_gap
-            && let Some(slowest) = figures.slowest_service_lock
-            && slowest.longest_gap > most
+            && let Some((gap, lock)) = figures.service_gap
+            && gap > most
         {
             missed.push(format!(
                 "the service made no progress with {} for {:.1} s, which is above the \
                  --max-service-gap of {}",
-                slowest.lock.escape_debug(),
-                slowest.longest_gap.as_secs_f64(),
+                lock.escape_debug(),
+                gap.as_secs_f64(),
                 output::setting(most)
             ));
         }
@@ -101,9 +107,9 @@ impl Thresholds {
     }
 }
 
-impl Figures<'_> {
-    /// Returns the figures of the built-in clients as if all had gone well after `end`.
-    fn until(end: u64, log: &RunLog, scenario: &Scenario) -> Self {
+impl<'a> Figures<'a> {
+    /// Returns the figures as if all had gone well after `end`.
+    fn until(end: u64, log: &RunLog, scenario: &Scenario, service: &'a [LockFigures]) -> Self {
         let availability = Availability::until(end, log);
         let unavailable = (1.0 - availability.share) * end.saturating_sub(log.began_at) as f64;
         let length = nanos(scenario.duration).max(log.ended_at - log.began_at);
@@ -113,7 +119,10 @@ impl Figures<'_> {
             share: (1.0 - unavailable / length as f64) * 100.0,
             gap: availability.longest_gap(),
             losses: lost.count(),
-            slowest_service_lock: None,
+            service_gap: service
+                .iter()
+                .map(|one| (one.longest_gap_until(end), one.lock.as_str()))
+                .max(),
         }
     }
 }
