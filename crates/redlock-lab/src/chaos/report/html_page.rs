@@ -180,7 +180,7 @@ fn starvation_table(data: ReportData<'_>) -> String {
     };
     let rows: String = denied.iter().take(LISTED_MAX).map(row).collect();
     format!(
-        "<h2>Clients that could not acquire a lock</h2>\n<div \
+        "<h2>Long waits for a lock</h2>\n<div \
          class=\"scroll\"><table><thead><tr><th>client</th><th>lock</th><th>start</th><th>duration</th><th>reason</th></tr></thead><tbody>{rows}</tbody></table></div>\n"
     )
 }

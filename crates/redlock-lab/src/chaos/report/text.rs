@@ -96,7 +96,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         .map(|starvation| format_starvation(starvation, data.seconds_since_start(starvation.from)))
         .collect();
     if !starvation.is_empty() {
-        text.push_str("  clients that could not acquire a lock:\n");
+        text.push_str("  long waits for a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
     text.push_str(&describe_verdict(data));
