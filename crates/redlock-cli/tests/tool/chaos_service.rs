@@ -170,6 +170,19 @@ fn built_in_service_scenario_skips_its_outage_if_the_run_is_too_short() {
     ended.tells(2, "…skipped: cut-client at 15s…");
 }
 
+#[test]
+fn max_wait_above_that_of_the_scenario_is_reported_with_the_flag_that_restores_it() {
+    let scene = scenario(FLUSH);
+    scene.write("own.toml", "max_wait = '35s'\n");
+    let options = "--scenario service --config own.toml --start-timeout 1ms";
+    let flag = "--set max_wait=2s";
+    let ended = start(&scene, &format!("{options} -- sleep 600")).finish();
+    ended.tells(2, &format!("…max_wait of 35s may outlast…`{flag}`…"));
+    let ended = start(&scene, &format!("{options} {flag} -- sleep 600")).finish();
+    ended.tells(2, "…the scenario sets ttl=1s;…");
+    assert!(!ended.stderr.contains("outlast"), "{ended:?}");
+}
+
 /// The bug: the totals included such locks, but the table of locks did not.
 #[test]
 fn locks_acquired_during_the_check_command_are_excluded_from_the_totals() {

@@ -50,9 +50,30 @@ pub(super) fn describe_overrides(
     }
     (!overrides.is_empty()).then(|| {
         format!(
-            "the scenario sets {}; to keep your own values, pass `{}`",
+            "the scenario sets {}; to test the defaults instead, pass `{}`",
             overrides.join(", "),
             flags.join(" ")
+        )
+    })
+}
+
+/// Returns a warning if the user's service waits longer for a lock than the scenario intends. The
+/// run may then be clean only because the service never sees an error.
+pub(super) fn describe_longer_wait(
+    builder: &RedlockBuilder,
+    scenario: &Scenario,
+    settings: &Settings,
+) -> Option<String> {
+    let mut assignments = scenario.settings.iter();
+    let value = &assignments.find(|one| one.setting == "max_wait")?.value;
+    let intended = builder.clone().flag("the scenario", "max_wait", value);
+    let is_longer = settings.max_wait() > intended.settings().ok()?.max_wait();
+    (scenario.instances > 0 && is_longer).then(|| {
+        format!(
+            "a max_wait of {} may outlast the scenario's faults; to test how your service handles \
+             lock errors, pass `--set max_wait={}`",
+            value_of(settings, "max_wait"),
+            quote(value)
         )
     })
 }
