@@ -275,7 +275,7 @@ fn explain_settings(settings: &Settings) -> Vec<String> {
     if !quarantine.is_zero() {
         sentences.push(format!(
             "A node that may have lost locks in a restart or failover is excluded from the quorum \
-             for {quarantine:?}."
+             for {quarantine:?}. If it is empty, as after a flush, add up to about 6s."
         ));
     }
     sentences
