@@ -22,7 +22,8 @@ Each client records its node list, its quorum and its longest lease on the nodes
 no client refreshes is removed once that lease would have expired. This command removes the \
 records immediately. Use it after you have replaced a node, or after you have stopped all \
 clients with a different node list or longer leases. Running clients record their settings again \
-within seconds. Locks are not changed.
+within seconds. Locks are not changed. The command also removes the record of a finished \
+membership change, which otherwise keeps the old node list shut out.
 
 A node that is in quarantine because it replaced another server then counts towards the quorum \
 immediately. The command refuses to clear anything while it detects a running client with a \
