@@ -275,7 +275,8 @@ fn explain_settings(settings: &Settings) -> Vec<String> {
     if !quarantine.is_zero() {
         sentences.push(format!(
             "A node that may have lost locks in a restart or failover is excluded from the quorum \
-             for {quarantine:?}. If it is empty, as after a flush, add up to about 6s."
+             for {quarantine:?}. If it is empty, as after a flush, add up to about 6s. The time \
+             counts from when a client notices the loss."
         ));
     }
     sentences
