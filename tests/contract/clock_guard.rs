@@ -6,7 +6,8 @@ use redlock_quorum::testing::{Clients, ClockStep, Link, Linked, LocalCluster, Re
 use redlock_quorum::{Guard, QuarantineCause, Redlock, RedlockBuilder};
 
 use crate::support::{
-    SLACK, all_replied, all_up, eventually, key_set, now, plant, quarantine, run, try_lock, value,
+    SLACK, all_replied, all_up, eventually, is_kvrocks, key_set, now, plant, quarantine, run,
+    try_lock, value,
 };
 
 const KEY: &str = "job";
@@ -37,7 +38,12 @@ async fn without_guard(builder: RedlockBuilder) -> Redlock {
 
 /// Why the grants of the first three nodes do not count.
 fn causes(redlock: &Redlock) -> [Option<QuarantineCause>; 3] {
-    [0, 1, 2].map(|node| quarantine(redlock, node))
+    [0, 1, 2].map(|node| match quarantine(redlock, node) {
+        // Kvrocks shows a restart only by its uptime. A step between the `INFO` and the `TIME` of
+        // one observation therefore looks like a restart too, and that cause hides the step.
+        Some(QuarantineCause::Restarted) if is_kvrocks() => STEPPED,
+        cause => cause,
+    })
 }
 
 /// Like [`gets_the_lock`], but waits for the rollback of other clients' recent attempts.
@@ -231,7 +237,7 @@ async fn a_clock_jump_during_a_holders_partition_allows_no_second_holder() {
         assert!(!gets_the_lock(&second).await && !gets_the_lock(&newcomer).await);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!(quarantine(&newcomer, 2), STEPPED);
+    assert_eq!(causes(&newcomer)[2], STEPPED);
     let reckless = without_guard(builder(cluster).nodes(linked.urls(1))).await;
     assert!(
         soon_gets_the_lock(&reckless).await && guard.is_valid(),
