@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 /// Formats a time as `02:04`, or as `2026-12-23 02:04` if it is not today. Uses the local time
 /// zone, as cron does.
@@ -39,9 +39,9 @@ fn format_in_zone(moment: SystemTime, now: SystemTime, zone: &TimeZone) -> Strin
     moment.strftime(format).to_string()
 }
 
-fn to_zoned(moment: SystemTime, zone: &TimeZone) -> Zoned {
+fn to_zoned(moment: SystemTime, zone: &TimeZone) -> ZonedDateTime {
     let moment = Timestamp::try_from(moment).unwrap_or_default();
-    moment.to_zoned(zone.clone())
+    moment.to_zoned_datetime(zone.clone())
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
+use mlua::chunk::ChunkMode;
 use mlua::{
-    ChunkMode, Error, Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value,
-    VmState,
+    Error, Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState,
 };
 
 use crate::error_replies::Refusal;
@@ -97,7 +97,7 @@ impl CompiledScript {
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.set_memory_limit(MEMORY_MAX)?;
         let redis = lua.create_table()?;
-        let hash = |_: &Lua, text: mlua::String| {
+        let hash = |_: &Lua, text: mlua::LuaString| {
             Ok(sha1_smol::Sha1::from(&*text.as_bytes())
                 .digest()
                 .to_string())
@@ -125,7 +125,7 @@ impl CompiledScript {
             lua.globals()
                 .raw_set(name, lua.create_sequence_from(words)?)?;
         }
-        let stop = |_: &Lua, _: &mlua::Debug<'_>| -> mlua::Result<VmState> {
+        let stop = |_: &Lua, _: &mlua::debug::Debug<'_>| -> mlua::Result<VmState> {
             Err(Error::runtime(format!(
                 "it took more than {INSTRUCTIONS_MAX} steps"
             )))
