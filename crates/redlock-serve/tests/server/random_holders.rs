@@ -8,6 +8,9 @@
 //! - The command that ends the lock still fails, and the node has not recovered.
 //! - The server [may have guessed a leftover key](Lock::may_be_misguessed).
 //!
+//! Holders with equal values also extend their locks while a node is down. The nodes must then show
+//! each confirmed extension on a quorum.
+//!
 //! `REDLOCK_TEST_SEED` is the seed of the first round, and `SERVE_ROUNDS` the number of rounds. A
 //! seed determines the faults and the clients' pauses, but not the order of their threads.
 
@@ -25,6 +28,7 @@ use crate::site::{Site, wait_until};
 use crate::{Client, PATIENCE};
 
 const SERVERS: usize = 3;
+const TTL_SECONDS: i64 = 3600;
 
 /// The usual ways to end a lock, as commands that are sent in order.
 const ENDINGS: [&[&str]; 6] = [
@@ -52,11 +56,11 @@ fn contending_clients_end_only_their_own_locks_while_single_nodes_fail() {
 
 /// Two nodes crash, and a third hangs. When all are back, every lock must be free.
 fn check_outages(site: &Site, seed: u64) {
-    let locks = contend(site, seed, |random, _| {
+    let locks = contend(site, seed, |random, locks| {
         let count = site.cluster().len();
         let first = random.random_range(0..count);
-        crash(site, first, random);
-        crash(site, (first + 1) % count, random);
+        crash(site, first, random, locks);
+        crash(site, (first + 1) % count, random, locks);
         let hung = (first + 2) % count;
         site.cluster().pause(hung).unwrap();
         pause(random, 500..6000);
@@ -78,7 +82,7 @@ fn check_empty_restart(site: &Site, seed: u64) {
     let count = site.cluster().len();
     let locks = contend(site, seed, |random, locks| {
         let first = random.random_range(0..count);
-        crash(site, first, random);
+        crash(site, first, random, locks);
         for lock in locks {
             lock.history.lock().unwrap().ended_value = None;
         }
@@ -109,10 +113,18 @@ fn start_site(nodes: usize) -> Site {
     site
 }
 
-fn crash(site: &Site, node: usize, random: &mut StdRng) {
+fn crash(site: &Site, node: usize, random: &mut StdRng, locks: &[Arc<Lock>]) {
     site.cluster().kill(node).unwrap();
     site.wait_until_voting(site.cluster().len() - 1);
+    let survivors = (0..site.cluster().len()).filter(|other| *other != node);
+    let ports: Vec<_> = survivors.map(|it| site.cluster().port(it)).collect();
+    for lock in locks {
+        *lock.surviving_ports.lock().unwrap() = Some(ports.clone());
+    }
     pause(random, 1000..2000);
+    for lock in locks {
+        *lock.surviving_ports.lock().unwrap() = None;
+    }
     site.cluster().restart(node, Data::Kept).unwrap();
     site.wait_until_voting(site.cluster().len());
     // A command that has missed this node must not meet the next fault too.
@@ -151,6 +163,8 @@ fn contend(
     for lock in &locks {
         let overlaps = lock.history.lock().unwrap().overlaps;
         assert_eq!(overlaps, 0, "{lock:?}");
+        let false_extensions = lock.history.lock().unwrap().false_extensions;
+        assert_eq!(false_extensions, 0, "{lock:?}");
     }
     locks
 }
@@ -163,6 +177,8 @@ struct Lock {
     values: Values,
     sender: Sender,
     history: Mutex<History>,
+    /// The ports of the other nodes, while one is down. It stays down while this is locked.
+    surviving_ports: Mutex<Option<Vec<u16>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,6 +199,8 @@ struct History {
     /// The clients that have acquired the lock, and have not begun to end it.
     holders: usize,
     overlaps: usize,
+    /// The confirmed extensions that no quorum shows for one token.
+    false_extensions: usize,
     /// The value of the last hold whose end has begun, unless its client has given up.
     ended_value: Option<String>,
     /// The replies to the endings, for the report of a failure.
@@ -201,6 +219,7 @@ impl Lock {
                         values,
                         sender,
                         history: Mutex::default(),
+                        surviving_ports: Mutex::default(),
                     }));
                 }
             }
@@ -234,7 +253,7 @@ impl Contender {
                 Values::Equal => "1".to_owned(),
                 Values::Unique => format!("{:016x}", self.random.random::<u64>()),
             };
-            let command = format!("SET {} {value} NX EX 3600", self.lock.name);
+            let command = format!("SET {} {value} NX EX {TTL_SECONDS}", self.lock.name);
             if self.own.ask(&command) == "+OK" {
                 self.hold();
                 self.end(&value);
@@ -249,8 +268,36 @@ impl Contender {
         history.overlaps += history.holders;
         history.holders += 1;
         drop(history);
-        pause(&mut self.random, 300..2000);
+        for _ in 0..self.random.random_range(6..40) {
+            pause(&mut self.random, 25..75);
+            // A release through another server could race with the restore after an extension.
+            if self.lock.values == Values::Equal && self.lock.sender == Sender::Own {
+                self.extend_during_outage();
+            }
+        }
         self.lock.history.lock().unwrap().holders -= 1;
+    }
+
+    fn extend_during_outage(&mut self) {
+        let name = &self.lock.name;
+        let outage = self.lock.surviving_ports.lock().unwrap();
+        let Some(ports) = &*outage else { return };
+        if self.own.ask(&format!("EXPIRE {name} {}", 2 * TTL_SECONDS)) != ":1" {
+            return;
+        }
+        let mut extended = Vec::new();
+        for port in ports {
+            let mut node = Client::connect(*port);
+            if TTL_SECONDS * 3 / 2 < node.ask(&format!("TTL {name}"))[1..].parse().unwrap() {
+                extended.push(node.ask(&format!("GET {name}")));
+            }
+        }
+        extended.sort_unstable();
+        let quorum = ports.len() / 2 + 1;
+        let mut by_token = extended.chunk_by(String::eq);
+        if by_token.all(|keys| keys.len() < quorum) {
+            self.lock.history.lock().unwrap().false_extensions += 1;
+        }
     }
 
     fn end(&mut self, value: &str) {
