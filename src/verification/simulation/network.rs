@@ -403,15 +403,18 @@ impl SimServer {
 
     /// Deletes keys, as an operator would.
     pub(super) fn delete_keys(&self, keys: &[String]) {
+        keys.iter().for_each(|key| self.execute(&["DEL", key]));
+    }
+
+    /// Executes an operator's command, unless the server is down.
+    pub(super) fn execute(&self, command: &[&str]) {
+        let request = redlock_resp::encode(command);
         let now = self.wall_time();
         self.with(|server| {
             let Some(operator) = server.connect(now) else {
                 return;
             };
-            for key in keys {
-                let request = format!("*2\r\n$3\r\nDEL\r\n${}\r\n{key}\r\n", key.len());
-                server.receive(operator, request.as_bytes(), now);
-            }
+            server.receive(operator, &request, now);
             server.disconnect(operator);
         });
     }

@@ -8,6 +8,7 @@
 mod endings;
 mod holder;
 mod returns;
+mod rival_keys;
 mod token_locks;
 
 use std::time::Duration;

@@ -139,7 +139,8 @@ fn an_extension_during_a_break_restores_no_key() {
     check_all_layouts(async |site| {
         let lock = site.client.token_lock("job").unwrap();
         let token = take_without_last_key(site, "job").await;
-        let breaking = site.client.dangerous_break("job");
+        let seen = site.client.inspect("job").await.unwrap();
+        let breaking = site.client.dangerous_break_seen(&seen);
         let (broken, extended) = tokio::join!(biased; breaking, lock.extend(&token, HOUR));
         assert!(broken.is_ok() && extended.is_ok());
         sleep(SECOND * 2).await;
