@@ -14,8 +14,9 @@
 //!   proxy.
 //! - It does not apply to a second `DEL`, or to one that arrives on a different connection.
 //! - It can block a legitimate `DEL` if one host acquires locks and another host deletes them, as
-//!   job queues do for unique jobs. This happens only if the deleting connection had itself acquired
-//!   a lock with the same name earlier, and a different connection released that earlier lock.
+//!   job queues do for unique jobs, or if a pool spans several proxies. This happens only if the
+//!   deleting connection had itself acquired or read a lock with the same name earlier, and did not
+//!   release that earlier lock.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
