@@ -28,3 +28,17 @@ async fn lock_and_inspect_fail_on_a_client_inherited_through_a_fork() {
         Err(SettingsError::Runtime { .. })
     ));
 }
+
+#[tokio::test(start_paused = true)]
+async fn run_stores_its_body_once() {
+    const BODY_BYTES: usize = 8192;
+    let redlock = InProcessCluster::new().connect().await;
+    let mutex = redlock.mutex("job").unwrap();
+    let running = mutex.run_flat(async |_| {
+        let buffer = [0_u8; BODY_BYTES];
+        tokio::task::yield_now().await;
+        anyhow::Ok(buffer.len())
+    });
+    let size = size_of_val(&running);
+    assert!((BODY_BYTES..2 * BODY_BYTES).contains(&size), "{size}");
+}
