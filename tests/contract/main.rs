@@ -68,5 +68,6 @@ mod tls;
 mod token_lock;
 mod topology;
 mod urls;
+mod vote_logs;
 mod votes;
 mod waiting;

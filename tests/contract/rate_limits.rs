@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use redlock_quorum::FailureCause;
 use redlock_quorum::testing::{Clients, Durability, Link, Linked, LocalCluster};
-use tracing::field::{Field, Visit};
+use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
@@ -17,7 +17,7 @@ use crate::support::{
     node_down, node_up, now, run, servers, try_lock, uptime,
 };
 
-/// Counts the user-facing log lines that contain a text.
+/// Counts the user-facing log lines whose message or reason contains a text.
 #[derive(Clone)]
 pub(crate) struct Lines {
     text: &'static str,
@@ -42,14 +42,6 @@ impl Lines {
     }
 }
 
-impl Visit for Lines {
-    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        if field.name() == "message" && format!("{value:?}").contains(self.text) {
-            self.count.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-}
-
 impl Subscriber for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("redlock_quorum") && *metadata.level() <= Level::INFO
@@ -60,7 +52,12 @@ impl Subscriber for Lines {
     }
 
     fn event(&self, event: &Event<'_>) {
-        event.record(&mut self.clone());
+        let mut has_text = false;
+        event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
+            has_text |= matches!(field.name(), "message" | "reason")
+                && format!("{value:?}").contains(self.text);
+        });
+        self.count.fetch_add(has_text.into(), Ordering::Relaxed);
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}

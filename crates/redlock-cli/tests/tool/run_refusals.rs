@@ -121,10 +121,13 @@ fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
     let service = scene.holder("run ready", "ready");
     let one = scene.nodes(&[0]);
     let message = "redlock: other clients use more nodes (2 of 3: …Configure all the nodes…its own database number…";
-    for command in ["run", "run --no-wait", "run --allow-other-lists", "elect"] {
+    for command in ["run", "run --no-wait", "run --allow-other-lists"] {
         let line = format!("{command} {one} k -- touch ran");
         scene.run(&line).tells(78, message);
     }
+    // As a service, `elect` first logs that the node has no vote.
+    let candidate = scene.run(&format!("elect {one} k -- touch ran"));
+    candidate.tells(78, &format!("…{message}"));
     assert!(!scene.has("ran"));
     scene
         .run(&format!("doctor --sample=0s {one}"))

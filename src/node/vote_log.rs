@@ -1,0 +1,81 @@
+//! The decision when to log that a connected node has lost or regained its vote. It affects no vote.
+
+use std::time::Duration;
+
+use super::reconnect::{ConnectionLogLimiter, LogDecision, STEADY_AFTER};
+use crate::error::NodeFailure;
+use crate::protocol::{Snapshot, VoteRefusal};
+use crate::types::{Moment, NodeId, QuarantineCause};
+
+/// What an observation shows about the vote of a connected node.
+#[derive(Debug)]
+pub(super) enum VoteStatus {
+    Voting,
+    NotVoting(NodeFailure),
+    /// The client is still announcing itself, or the observation is already stale.
+    Unknown,
+}
+
+impl VoteStatus {
+    pub(super) fn from_snapshot(snapshot: &Snapshot, node: NodeId, now: Moment) -> Self {
+        match snapshot.default_grant_refusal(node, now) {
+            None => Self::Voting,
+            Some(VoteRefusal::NotObserved) => Self::Unknown,
+            // These compare other node lists with ours, which may not be complete yet.
+            Some(
+                VoteRefusal::Membership(_)
+                | VoteRefusal::Quarantined {
+                    cause: QuarantineCause::Replaced,
+                    ..
+                },
+            ) if !snapshot.announced_nodes().contains(node) => Self::Unknown,
+            Some(refusal) => Self::NotVoting(NodeFailure::from_refusal(refusal)),
+        }
+    }
+}
+
+/// The rate limiter for the lines about a node's vote, with the rules of those about its connection.
+#[derive(Debug, Default)]
+pub(super) struct VoteLogLimiter {
+    limiter: ConnectionLogLimiter,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Phase {
+    #[default]
+    Steady,
+    NotVoting,
+    VotingSince(Moment),
+}
+
+impl VoteLogLimiter {
+    /// Decides whether to log that the node has no vote.
+    pub(super) fn handle_not_voting(&mut self, reason: &NodeFailure, now: Moment) -> LogDecision {
+        self.phase = Phase::NotVoting;
+        let mut reason = reason.clone();
+        // A quarantine that has become shorter is a repetition.
+        if let NodeFailure::Quarantined { left, .. } = &mut reason {
+            *left = Duration::ZERO;
+        }
+        self.limiter.handle_failure(&reason, now)
+    }
+
+    /// Decides whether to log that the node votes again.
+    pub(super) fn handle_voting(&mut self, now: Moment) -> LogDecision {
+        match self.phase {
+            Phase::NotVoting => {
+                self.phase = Phase::VotingSince(now);
+                self.limiter.handle_up()
+            }
+            Phase::VotingSince(since) if STEADY_AFTER <= since.until(now) => {
+                self.phase = Phase::Steady;
+                self.limiter.handle_steady()
+            }
+            Phase::VotingSince(_) | Phase::Steady => LogDecision::Skip,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
