@@ -1,3 +1,6 @@
+use proptest::collection::vec;
+use proptest::prelude::*;
+
 use super::*;
 use crate::fixtures::{Client, Server};
 use crate::types::{Moment, QuarantineCause, Ttl};
@@ -160,4 +163,54 @@ fn an_empty_restart_does_not_hide_a_list_that_differs_in_another_node() {
     restart_empty(&mut servers[2], at(1));
     let mistaken = client_of(&mut servers, at(1));
     assert_eq!(reports_of_another_list(&mistaken), [true; 2]);
+}
+
+/// Lets the client observe each node once, and returns the number of warnings.
+fn count_warnings(client: &mut Client, servers: &mut [Server], now: Moment) -> usize {
+    let nodes = servers.iter_mut().enumerate();
+    let effects = nodes.map(|(node, server)| client.observe(node, server, now));
+    effects.filter(|it| it.warn_of_other_clients).count()
+}
+
+proptest! {
+    /// Three running clients and a new one reach the emptied nodes in any order. Meanwhile they
+    /// announce lists that mix former and new ids.
+    #[test]
+    fn equal_clients_do_not_warn_after_empty_restarts(
+        restarted in 1..=3_usize,
+        order in vec((0..4_usize, 0..3_usize), 0..40),
+    ) {
+        let mut servers = [1, 2, 3].map(Server::declared_new);
+        let mut clients = vec![client_of(&mut servers, at(0)); 3];
+        clients.push(Client::new(settings(), at(1)));
+        for server in &mut servers[..restarted] {
+            restart_empty(server, at(1));
+        }
+        let mut now = at(1);
+        for (client, node) in order {
+            now = now + Duration::from_millis(50);
+            let effects = clients[client].observe(node, &mut servers[node], now);
+            prop_assert!(!effects.warn_of_other_clients, "client {client}, node {node}");
+        }
+        for second in (4..40).step_by(2) {
+            for client in &mut clients {
+                prop_assert_eq!(count_warnings(client, &mut servers, at(second)), 0);
+            }
+        }
+    }
+}
+
+/// One name leads a running client to another server, which at first looks like an empty restart.
+#[test]
+fn a_client_that_keeps_using_another_server_warns_once_for_each_shared_node() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let [mut right, mut misled] = [0; 2].map(|second| client_of(&mut servers, at(second)));
+    let mut stranger = Server::declared_new(9);
+    let mut warnings = 0;
+    for second in 1..40 {
+        right.observe_all(&mut servers, at(second));
+        let _ = misled.observe(2, &mut stranger, at(second));
+        warnings += count_warnings(&mut misled, &mut servers[..2], at(second));
+    }
+    assert_eq!(warnings, 2);
 }
