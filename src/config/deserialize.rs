@@ -1,12 +1,15 @@
 //! Serde support for embedding the settings in a service's own configuration.
 
+mod nullable;
+
 use serde::de::{Deserialize, Deserializer, Error};
 
+use self::nullable::TableVisitor;
 use super::RedlockBuilder;
 use super::sources::parse_embedded;
 
 /// Deserializes a table with the settings of `redlock.example.toml`, from any serde format.
-/// Relative paths are resolved against the working directory.
+/// A setting that is `null` counts as absent. Relative paths are resolved against the working directory.
 ///
 /// # Examples
 ///
@@ -27,7 +30,7 @@ use super::sources::parse_embedded;
 impl<'de> Deserialize<'de> for RedlockBuilder {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // Convert the table to TOML text, so that the parser for settings files can be reused.
-        let text = toml::Table::deserialize(deserializer)?.to_string();
+        let text = deserializer.deserialize_map(TableVisitor)?.to_string();
         let builder = parse_embedded(&text);
         if builder.errors.is_empty() {
             return Ok(builder);

@@ -32,3 +32,16 @@ fn settings_deserialize_from_json_and_all_invalid_values_are_reported() {
              ttl: 5; must be a duration with its unit, such as 10s, 250ms or 1m30s"
     );
 }
+
+#[test]
+fn a_null_is_an_absent_setting_but_no_absent_node() {
+    let read = |text| serde_json::from_str::<RedlockBuilder>(text).map(|it| format!("{it:?}"));
+    let with_nulls = r#"{"nodes": [{"url": "redis://a", "password": null}], "ttl": null,
+        "tls": null, "retry": {"strategy": "fixed", "first": null}}"#;
+    let without = r#"{"nodes": [{"url": "redis://a"}], "retry": {"strategy": "fixed"}}"#;
+    assert_eq!(read(with_nulls).unwrap(), read(without).unwrap());
+    let error = read(r#"{"nodes": ["redis://a", null]}"#).unwrap_err();
+    assert!(error.to_string().contains("list of nodes"), "{error}");
+    let error = read(r#"{"nodes": [{"url": "redis://a", "url": "redis://b"}]}"#).unwrap_err();
+    assert!(error.to_string().contains("duplicate key"), "{error}");
+}
