@@ -34,7 +34,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use redlock_quorum::testing::LocalCluster;
-use redlock_quorum::{Loss, Redlock};
+use redlock_quorum::{ExtendError, LockError, Loss, Redlock};
 use rusqlite::{Connection, OptionalExtension as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -104,8 +104,7 @@ fn is_charged(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result
                ON CONFLICT (invoice) DO UPDATE SET fence = ?2 WHERE fence <= ?2
                RETURNING is_charged";
     let row = payments.query_row(sql, (i64::try_from(invoice)?, fence), |row| row.get(0));
-    let refused = || format!("a later request has taken over invoice {invoice}");
-    row.optional()?.with_context(refused)
+    row.optional()?.context(TakenOver { invoice })
 }
 
 /// A stand-in for work that must not run twice. The invoice number would be the idempotency key, in
@@ -125,11 +124,15 @@ const TABLE: &str = "CREATE TABLE payment (
 fn record_payment(payments: &Connection, invoice: u64, fence: i64) -> anyhow::Result<()> {
     let sql = "UPDATE payment SET is_charged = true WHERE invoice = ?1 AND fence = ?2";
     let rows = payments.execute(sql, (i64::try_from(invoice)?, fence))?;
-    anyhow::ensure!(
-        rows == 1,
-        "a later request has taken over invoice {invoice}"
-    );
+    anyhow::ensure!(rows == 1, TakenOver { invoice });
     Ok(())
+}
+
+/// The database has refused the fencing token, so this request has lost its lock.
+#[derive(Debug, thiserror::Error)]
+#[error("a later request has taken over invoice {invoice}")]
+struct TakenOver {
+    invoice: u64,
 }
 
 /// An error response. `?` converts any error in a handler into this type.
@@ -144,13 +147,13 @@ impl<E: Into<anyhow::Error>> From<E> for Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(error) = self;
-        let of_lock = error.downcast_ref::<redlock_quorum::Error>();
-        let status = match of_lock {
+        let of_lock = find_lock_error(&error);
+        let status = match &of_lock {
             Some(error) if error.is_contended() => StatusCode::CONFLICT,
             // After a lost lock, the bank may already have been called, so a retry has to be
             // idempotent.
             Some(error) if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
-            None if error.is::<Loss>() => StatusCode::SERVICE_UNAVAILABLE,
+            None if error.is::<TakenOver>() => StatusCode::SERVICE_UNAVAILABLE,
             Some(_) | None => StatusCode::INTERNAL_SERVER_ERROR,
         };
         // The details go only to our log, because clients need not know the names of the nodes.
@@ -159,6 +162,18 @@ impl IntoResponse for Refusal {
         let headers = retry_after.map(|after| [(header::RETRY_AFTER, after.as_secs().to_string())]);
         let reason = status.canonical_reason().unwrap_or_default();
         (status, headers, reason.to_lowercase()).into_response()
+    }
+}
+
+/// anyhow keeps each error's own type. `check` and `run_flat` report a lost lock as a `Loss`, and
+/// `extend` and `leave` as an `ExtendError`.
+fn find_lock_error(error: &anyhow::Error) -> Option<LockError> {
+    if let Some(loss) = error.downcast_ref::<Loss>() {
+        Some(loss.clone().into())
+    } else if let Some(refusal) = error.downcast_ref::<ExtendError>() {
+        Some(refusal.clone().into())
+    } else {
+        error.downcast_ref().cloned()
     }
 }
 
@@ -341,6 +356,32 @@ mod tests {
         assert_eq!(answer(&service).await, StatusCode::CONFLICT);
         cluster.cut_off();
         assert_eq!(answer(&service).await, StatusCode::SERVICE_UNAVAILABLE);
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_report_of_a_lost_lock_returns_503() -> anyhow::Result<()> {
+        let cluster = InProcessCluster::new();
+        let metrics = PrometheusBuilder::new().build_recorder().handle();
+        let service = Service::new(cluster.connect().await, metrics)?;
+        let guard = service.redlock.lock("lock:invoice:42").await?;
+        cluster.take("lock:invoice:42");
+        let payments = service.payments.lock().await;
+        is_charged(&payments, 42, guard.fence() + 1)?;
+        for error in [
+            is_charged(&payments, 42, guard.fence()).unwrap_err(),
+            record_payment(&payments, 42, guard.fence()).unwrap_err(),
+            guard
+                .extend(Duration::from_secs(20))
+                .await
+                .unwrap_err()
+                .into(),
+            guard.check().unwrap_err().into(),
+            guard.finish().await.unwrap_err().into(),
+        ] {
+            let status = Refusal(error).into_response().status();
+            assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+        }
         Ok(())
     }
 }

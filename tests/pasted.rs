@@ -48,7 +48,7 @@ fn rust_code_blocks_of_the_docs_compile_in_a_new_package() {
 const RUNNABLE: &str = "(redlock: &Redlock) -> anyhow::Result<()>";
 
 const RUNNER_DEPENDENCIES: &str = r#"[dependencies]
-redlock-quorum = { path = "../redlock-quorum", features = ["testing"] }
+redlock-quorum = { path = "../redlock-quorum", features = ["redis-rs", "testing"] }
 anyhow = "1"
 tokio = { version = "1", features = ["macros", "rt", "test-util"] }
 "#;

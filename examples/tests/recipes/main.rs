@@ -7,6 +7,7 @@
 mod cancellation;
 mod periodic_job;
 mod shutdown;
+mod worker;
 
 #[allow(unreachable_pub, reason = "the recipes are the text of the manual")]
 #[path = "../../recipes"]
@@ -21,6 +22,7 @@ mod recipes {
     mod nightly_job_test;
     #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod server_shutdown;
+    pub mod worker_loop;
     #[expect(clippy::disallowed_methods, reason = "a service reads the clock")]
     pub mod worker_shutdown;
 }
