@@ -145,7 +145,7 @@ impl InProcessCluster {
 
     /// Simulates another client that holds the lock and never lets it expire. `key` is the lock's
     /// name, preceded by the `key_prefix` if there is one. The current holder, if any, loses the
-    /// lock.
+    /// lock. This blocks no permit of a semaphore; acquire those with a second client.
     pub fn take(&self, key: &str) {
         self.0.execute_on_all(&["SET", key, "another client"]);
     }
