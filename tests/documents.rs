@@ -102,7 +102,7 @@ fn leads_somewhere(target: &str) -> bool {
 }
 
 /// The pages to which the tools, settings files and texts of released versions refer.
-const NAMED_BY_RELEASED_TOOLS: [&str; 20] = [
+const NAMED_BY_RELEASED_TOOLS: [&str; 23] = [
     "docs/chaos.md",
     "docs/chaos-service.md",
     "docs/configuration.md, \"Choose the drift\"",
@@ -115,12 +115,15 @@ const NAMED_BY_RELEASED_TOOLS: [&str; 20] = [
     "docs/nodes.md, \"Changing the nodes\"",
     "docs/nodes.md#capacity",
     "docs/nodes.md#permissions",
+    "docs/nodes.md#persistence",
     "docs/operations.md, \"Change the nodes\"",
     "docs/operations.md, \"Clients have no votes after a change\"",
     "docs/operations.md, \"Most nodes are lost\"",
+    "docs/operations.md, \"Restart\"",
     "docs/run.md, \"Cron jobs\"",
     "docs/run.md, \"Signals\"",
     "docs/safety.md, \"What can still go wrong\"",
+    "docs/serve.md, \"Release a lock\"",
     "docs/servers.md",
     "docs/tool.md, \"A command under a lock\"",
 ];

@@ -20,9 +20,9 @@ Run a Redis-compatible lock proxy, for clients in any language
 Programs that lock on a single Redis server can use this proxy by changing only the address. The \
 proxy runs each lock command on a quorum of the nodes. It supports SET with NX and an expiry, \
 GET, DEL, EXPIRE, and the scripts and transactions that release or extend a lock. It does not \
-store other data. The nodes store the locks, so you can run any number of instances: a lock that \
-was acquired through one instance can be released through any other. Keep an instance running \
-while a node is down, because it completes the releases that the node has missed.";
+store other data. The nodes store the locks, so you can run any number of instances. Before you \
+connect a program, read docs/serve.md, \"Release a lock\". Keep an instance running while a node \
+is down, because it completes the releases that the node has missed.";
 
 /// How long a request waits for a quorum before it gets an error, in multiples of `node_timeout`.
 /// With the default settings, the wait is below one second, which is the timeout of many clients.

@@ -68,7 +68,7 @@ fn members_reports_each_stage_of_a_node_list_change() {
         "both lists are still right: {outdated}"
     );
     // Locks may be left on the former nodes.
-    assert!(done["next"].as_str().unwrap().contains("`redlock list`"));
+    assert!(done["next"].as_str().unwrap().contains("long locks"));
     stage(&scene, &next, 0, "steady");
     scene.run(&format!("members {former}")).prints(
         1,

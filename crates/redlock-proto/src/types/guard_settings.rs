@@ -95,9 +95,8 @@ impl QuarantineCause {
             }
             Self::NotDurable => {
                 "Wait until the quarantine is over. If you are setting up new nodes, run `redlock \
-                 init` to end the quarantine now; never run it after a restart or a flush. A node \
-                 with `appendonly yes`, `appendfsync always` and no replicas needs no quarantine \
-                 after a restart."
+                 init` to end the quarantine now; never run it after a restart or a flush. A \
+                 durable node needs no quarantine after a restart; see docs/nodes.md#persistence."
             }
             Self::DurabilityUnknown => {
                 "Wait until the quarantine is over. If you are setting up new nodes, run `redlock \
@@ -106,9 +105,9 @@ impl QuarantineCause {
                  durable."
             }
             Self::Restarted | Self::Promoted => {
-                "Wait until the quarantine is over. A Redis or Valkey server with `appendonly \
-                 yes`, `appendfsync always` and no replicas needs no quarantine after a restart, \
-                 if it loads its whole append-only file; `redlock doctor` checks that."
+                "Wait until the quarantine is over. A durable node (docs/nodes.md#persistence) \
+                 without replicas needs no quarantine after a restart, if it loads its whole \
+                 append-only file; `redlock doctor` checks that."
             }
             Self::Replaced => {
                 "Check that the node's host name resolves to the same server for all clients; \

@@ -17,8 +17,11 @@ use crate::node_list_format::CopiedNodes;
 const ABOUT: &str = "\
 Wait until all nodes count towards the quorum
 
-Run this between the steps of a rolling restart. The command prints which nodes it is waiting \
-for, and why. After a restart, a node that is not durable is in quarantine for slightly longer \
+This is one step of a rolling restart. Follow docs/operations.md, \"Restart\", because locks can be \
+lost without the other steps.
+
+The command prints which nodes it is waiting for, and why. \
+After a restart, a node that is not durable is in quarantine for slightly longer \
 than max_ttl. The quarantine starts when the first locking client connects to the node, and this \
 command is such a client. A node that is out of memory does not delay this command, although it \
 grants no new locks; `redlock doctor` reports such a node. During a membership change, the \
@@ -26,7 +29,7 @@ command also waits while one server has a copy of another's node record.";
 
 const EXAMPLES: &str = "\
 Examples:
-  redlock nodes wait && ssh lock-2 sudo systemctl restart redis-server
+  redlock nodes wait
   redlock nodes wait --limit 1h";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
