@@ -95,13 +95,11 @@ fn the_kubernetes_secret_has_the_documented_acl_rule() {
 #[test]
 fn the_kubernetes_job_starts_no_pod_that_would_find_the_lock_of_a_failed_one() {
     let job = named_block(KUBERNETES, "cronjob");
-    for setting in [
-        "backoffLimit: 0",
-        "restartPolicy: Never",
-        "podReplacementPolicy: Failed",
-    ] {
+    for setting in ["backoffLimit: 0", "restartPolicy: Never"] {
         assert!(job.contains(setting), "{setting}");
     }
+    // With this policy, an evicted pod that exits with 0 on SIGTERM would complete the Job.
+    assert!(!job.contains("podReplacementPolicy"));
 }
 
 /// The lines for redis.conf, and the arguments of the server in Kubernetes, as the names and values of
