@@ -1,12 +1,12 @@
 #!/bin/sh
-# Runs the tests of `make test`, and a minute of random faults, against each server that scripts/servers.sh has built, and
+# Runs the contract tests, and a minute of random faults, against each server that scripts/servers.sh has built, and
 # writes the table in docs/servers.md. A failure is written to the table as well, and makes this script fail at the end.
 #
 #   scripts/matrix.sh             every server in target/servers
 #   scripts/matrix.sh NAME...     only these; the rows of the others stay unchanged
 #
-# TESTED has cargo's arguments for the packages. SUITE=contract runs only the contract tests. Kvrocks always gets only these,
-# without those in tests/contract/not-on-kvrocks.txt. The table says so, and counts what was left out.
+# TESTED has cargo's arguments for the packages. SUITE=all runs all tests of `make test`. Kvrocks always gets only the
+# contract tests, without those in tests/contract/not-on-kvrocks.txt. The table says so, and counts what was left out.
 # The outputs are in target/matrix/NAME-tests.log and NAME-chaos.log.
 set -eu
 
@@ -21,7 +21,7 @@ not_on_kvrocks=tests/contract/not-on-kvrocks.txt
 
 main() {
     cd "$here"
-    case ${SUITE:=all} in all | contract) ;; *) fail "SUITE is all or contract, not $SUITE" ;; esac
+    case ${SUITE:=contract} in all | contract) ;; *) fail "SUITE is all or contract, not $SUITE" ;; esac
     mkdir -p "$logs"
     if [ $# -gt 0 ]; then
         sed -n '/^<!-- begin: make matrix -->/,/^<!-- end: make matrix -->/ { /^| [A-Z]/ p }' "$document" >"$logs/rows"
