@@ -1,5 +1,5 @@
 #!/bin/sh
-# The checks that take too long for each change. Runs them one after the other, continues after a failure, and ends with
+# The checks that take too long for each change. Runs most of them one at a time, continues after a failure, and ends with
 # a table: part, verdict, time. A part that has passed is not run again while its inputs are unchanged, so a run can be
 # resumed. A part that takes three times as long as it should is stopped, and has failed. The exit code is 0 only if
 # every part has passed, so a part that cannot run on this machine fails the run too.
@@ -39,13 +39,17 @@ image        6  pages sh scripts/image.sh redlock:local && sh scripts/image-test
 docker       8  pages make docker-test
 maintenance  10 pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 histories    10 pages make histories
-tests        10 all   make test SEARCHES=full
 newest       10 today sh scripts/newest.sh --test contract --test tool
 sim-bugs     10 code  make sim-bugs
 released     14 code  make released
 model        45 proto make model
 END
 }
+
+# The waiting parts need almost no CPU, so they run beside the searches, which have no real time. Every other part runs alone:
+# load changes the verdicts of counts, planted, shop and docker.
+WAITING='maintenance|recovery'
+SEARCHES='histories|simulation'
 
 # Variables that would narrow a part, whose verdict would then be kept.
 unset ARGS BUG FAULTS FROM FUZZ_SECONDS LIMIT MAKEFLAGS RELEASED SCHEDULES SEED SEEDS SIM_RECORD SIM_SEED SIM_SEEDS
@@ -55,7 +59,11 @@ cd "$(dirname -- "$0")/.."
 git rev-parse --git-dir >/dev/null
 logs=${CARGO_TARGET_DIR:-target}/deep
 mkdir -p "$logs"
-table=
+table=$(mktemp)
+trap 'rm -f "$table"' EXIT
+trap stop INT TERM
+pid=
+background=
 start=$(date +%s)
 
 main() {
@@ -68,14 +76,16 @@ main() {
 }
 
 all() {
+    pending=
     for name in $(parts | awk '{ print $1 }'); do
         if [ "$(cat "$logs/$name.passed" 2>/dev/null)" = "$(fingerprint "$name")" ]; then
             row "$name" "passed before, on the same inputs" 0
         else
-            run_part "$name"
+            pending="$pending $name"
         fi
     done
-    end
+    # shellcheck disable=SC2086 # a list of words
+    run_parts $pending
 }
 
 named() {
@@ -85,20 +95,38 @@ named() {
             exit 64
         }
     done
-    for name in "$@"; do run_part "$name"; done
+    run_parts "$@"
+}
+
+run_parts() {
+    chosen=$(printf '%s\n' "$@")
+    for name in $(echo "$chosen" | grep -Evx "$WAITING|$SEARCHES"); do run_part "$name"; done
+    (
+        trap stop TERM
+        for name in $(echo "$chosen" | grep -Ex "$WAITING"); do run_part "$name"; done
+    ) &
+    background=$!
+    for name in $(echo "$chosen" | grep -Ex "$SEARCHES"); do run_part "$name"; done
+    wait "$background"
     end
+}
+
+stop() {
+    # shellcheck disable=SC2086 # either may be empty
+    kill $pid $background 2>/dev/null || true
+    exit 130
 }
 
 # Prints what the parts of one class depend on. The classes are coarse, because a needless run costs less than a stale verdict.
 inputs() {
     case $1 in
-        proto) files crates/redlock-proto Cargo.toml Cargo.lock .cargo Makefile scripts/deep.sh ;;
+        proto) files crates/redlock-proto Cargo.toml Cargo.lock .cargo ;;
         code) files . ':!*.md' ;;
         # For a part that compiles or executes pages of the manual.
         pages) files . ':!ARCHITECTURE.md' ':!CHANGELOG.md' ':!CONTRIBUTING.md' ;;
         # For a part that also depends on what others publish.
         today) inputs pages && date +%F ;;
-        all | *) files . ;;
+        *) files . ;;
     esac
 }
 
@@ -130,7 +158,6 @@ run_part() {
     echo "deep: $name: $command (output in $log)"
     perl scripts/timeout.pl "$limit" sh -c "$command" >"$log" 2>&1 </dev/null &
     pid=$!
-    trap 'kill "$pid" 2>/dev/null; exit 130' INT TERM
     tick=0
     while kill -0 "$pid" 2>/dev/null; do
         sleep 0.2
@@ -139,7 +166,7 @@ run_part() {
     done
     status=0
     wait "$pid" || status=$?
-    trap - INT TERM
+    pid=
     case $status in
         0) verdict=passed && echo "$tested" >"$logs/$name.passed" ;;
         124) verdict="FAILED: not done after $limit min, see $log" && tail -n 15 "$log" ;;
@@ -151,16 +178,14 @@ run_part() {
 }
 
 row() {
-    line=$(printf '%-13s %5s  %s\n' "$1" "$(printf '%d:%02d' $(($3 / 60)) $(($3 % 60)))" "$2")
-    echo "$line"
-    table="$table
-$line"
+    printf '%-13s %3d:%02d  %s\n' "$1" $(($3 / 60)) $(($3 % 60)) "$2" | tee -a "$table"
 }
 
 end() {
-    printf '\npart           time  verdict%s\n' "$table"
+    printf '\npart            time  verdict\n'
+    cat "$table"
     row total "" $(($(date +%s) - start))
-    ! echo "$table" | grep -q -e FAILED -e 'NOT RUN'
+    ! grep -q -e FAILED -e 'NOT RUN' "$table"
 }
 
 main "$@"

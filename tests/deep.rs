@@ -16,13 +16,20 @@ struct Checkout(TempDir);
 
 impl Checkout {
     fn new() -> Self {
+        Self::with_parts(
+            &PARTS
+                .map(|part| format!("{part} 1 {part} sh part.sh\n"))
+                .concat(),
+        )
+    }
+
+    fn with_parts(parts: &str) -> Self {
         let checkout = Self(tempfile::tempdir().unwrap());
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
         let deep = fs::read_to_string(scripts.join("deep.sh")).unwrap();
         let (head, rest) = deep.split_once("<<'END'\n").unwrap();
         let (_, tail) = rest.split_once("END\n").unwrap();
-        let parts = PARTS.map(|part| format!("{part} 1 {part} sh part.sh\n"));
-        let deep = format!("{head}<<'END'\n{}END\n{tail}", parts.concat());
+        let deep = format!("{head}<<'END'\n{parts}END\n{tail}");
         checkout.write("scripts/deep.sh", &deep);
         let timeout = fs::read_to_string(scripts.join("timeout.pl")).unwrap();
         checkout.write("scripts/timeout.pl", &timeout);
@@ -97,4 +104,17 @@ fn a_failure_names_the_seed_that_repeats_it() {
     for output in [&first, &second] {
         assert!(output.contains(&format!("seeds {seed} {seed}")), "{output}");
     }
+}
+
+/// Each part blocks until the other has opened the pipe.
+#[test]
+fn a_waiting_part_runs_beside_a_search_and_can_fail_the_run() {
+    let parts = "recovery 1 code cat pipe; exit 3\nsimulation 1 code echo >pipe\n";
+    let (has_passed, output) = Checkout::with_parts(parts).run("mkfifo pipe && sh scripts/deep.sh");
+    let (_, table) = output.split_once("verdict").unwrap();
+    assert!(
+        table.contains("FAILED (3)") && table.contains("passed"),
+        "{output}"
+    );
+    assert!(!has_passed);
 }
