@@ -23,7 +23,7 @@ case $1 in
         while grep -qs '^State:.[^Z]' /proc/$pid/task/*/status; do sleep 0.01; done ;;
     pause) kill -STOP $(cat pid-$node) ;;
     unpause) kill -CONT $(cat pid-$node) ;;
-    cp) cp -R "$2" data-$node ;;
+    cp) tar -xf "$2" -C data-$node ;;
     rm) kill -KILL $(cat pid-*); rm pid-* ;;
     inspect) case $* in *Running*) echo true ;; *) echo image network $address ;; esac ;;
 esac

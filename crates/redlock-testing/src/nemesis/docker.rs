@@ -1,5 +1,6 @@
 //! Calls of the `docker` command.
 
+use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
@@ -70,7 +71,7 @@ pub(super) fn start_if_stopped(name: &str) -> Result<(), ClusterError> {
 
 /// Returns the last lines that a container has printed, or why Docker cannot show them.
 pub(super) fn log_tail(name: &str) -> String {
-    match docker_output(&["logs", "--tail", "20", name], DOCKER_TIMEOUT) {
+    match docker_output(&["logs", "--tail", "20", name], &[], DOCKER_TIMEOUT) {
         Ok(Output { stdout, stderr, .. }) => {
             let log = [stdout, stderr].concat();
             String::from_utf8_lossy(&log).trim_end().to_owned()
@@ -81,10 +82,21 @@ pub(super) fn log_tail(name: &str) -> String {
 
 /// Runs a `docker` command to completion, and returns its stdout.
 pub(super) fn run_docker(arguments: &[&str]) -> Result<String, ClusterError> {
-    run_docker_with_plain_error(arguments).map_err(|detail| ClusterError::Docker {
-        command: format!("docker {}", arguments.join(" ")),
-        detail,
-    })
+    run_docker_with_input(arguments, &[])
+}
+
+/// Like [`run_docker`], with `input` on the command's stdin.
+pub(super) fn run_docker_with_input(
+    arguments: &[&str],
+    input: &[u8],
+) -> Result<String, ClusterError> {
+    let output = docker_output(arguments, input, DOCKER_TIMEOUT);
+    output
+        .and_then(stdout_or_message)
+        .map_err(|detail| ClusterError::Docker {
+            command: format!("docker {}", arguments.join(" ")),
+            detail,
+        })
 }
 
 /// Like [`run_docker`], but the error is only Docker's message.
@@ -94,32 +106,47 @@ pub(super) fn run_docker_with_plain_error(arguments: &[&str]) -> Result<String, 
 
 /// Like [`run_docker_with_plain_error`], with another timeout.
 pub(super) fn run_docker_within(arguments: &[&str], limit: Duration) -> Result<String, String> {
-    let output = docker_output(arguments, limit)?;
-    if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    docker_output(arguments, &[], limit).and_then(stdout_or_message)
 }
 
-fn docker_output(arguments: &[&str], limit: Duration) -> Result<Output, String> {
-    output_within(Command::new("docker").args(arguments), limit)
+fn stdout_or_message(output: Output) -> Result<String, String> {
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = output;
+    if !status.success() {
+        return Err(String::from_utf8_lossy(&stderr).trim().to_owned());
+    }
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
+}
+
+fn docker_output(arguments: &[&str], input: &[u8], limit: Duration) -> Result<Output, String> {
+    output_within(Command::new("docker").args(arguments), input, limit)
 }
 
 /// Runs a command to completion, or kills it and its children after `limit`.
-fn output_within(command: &mut Command, limit: Duration) -> Result<Output, String> {
-    let child = command
+fn output_within(command: &mut Command, input: &[u8], limit: Duration) -> Result<Output, String> {
+    let mut child = command
         // Use a separate process group: Ctrl-C would otherwise kill the command, and leave its
         // effect unknown.
         .process_group(0)
-        .stdin(Stdio::null())
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| error.to_string())?;
     let group = Pid::from_child(&child);
     let (sender, finished) = mpsc::channel();
+    let input = input.to_vec();
     thread::Builder::new()
-        .spawn(move || sender.send(child.wait_with_output()))
+        .spawn(move || {
+            if let Some(mut stdin) = child.stdin.take() {
+                // A command that exits before it has read its input reports the cause itself.
+                let _ = stdin.write_all(&input);
+            }
+            sender.send(child.wait_with_output())
+        })
         .map_err(|error| error.to_string())?;
     let Ok(output) = finished.recv_timeout(limit) else {
         // An error means that the command has just exited.
@@ -135,7 +162,11 @@ mod tests {
 
     #[test]
     fn a_hung_command_fails_after_its_timeout() {
-        let output = output_within(Command::new("sleep").arg("60"), Duration::from_millis(50));
+        let output = output_within(
+            Command::new("sleep").arg("60"),
+            &[],
+            Duration::from_millis(50),
+        );
         assert_eq!(output.unwrap_err(), "it did not finish within 50ms");
     }
 

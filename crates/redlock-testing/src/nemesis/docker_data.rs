@@ -1,13 +1,12 @@
 //! The loss of a container's data.
 
-use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 
-use tempfile::TempDir;
+use tar::{Builder, EntryType, Header};
 
 use super::super::error::{ClusterError, system_error};
-use super::docker::run_docker;
+use super::docker::run_docker_with_input;
 
 /// The append-only files of a server without data. Redis 6 reads the first. Later versions and
 /// Valkey read only the files that the manifest lists.
@@ -25,23 +24,26 @@ const EMPTY_FILES: [(&str, &str); 3] = [
 /// Deleting them would need a second container, whose start can outlast the locks that a restart
 /// is meant to hit. Flushing the running server would be another fault.
 pub(super) fn wipe_data(container: &str) -> Result<(), ClusterError> {
-    let files = write_empty_files().map_err(system_error("write to", &std::env::temp_dir()))?;
-    let source = format!("{}/.", files.path().display());
-    run_docker(&["cp", &source, &format!("{container}:/data")]).map(drop)
+    let target = format!("{container}:/data");
+    let archive = archive_empty_files().map_err(system_error("write to", Path::new(&target)))?;
+    // Docker may be unable to read this process's files: a snap has its own temporary directory.
+    run_docker_with_input(&["cp", "-", &target], &archive).map(drop)
 }
 
-/// The copies will belong to root, so they must be writable for any user that runs the server.
-fn write_empty_files() -> io::Result<TempDir> {
-    let root = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir()?;
-    let directory = root.path().join("appendonlydir");
-    fs::create_dir(&directory)?;
-    fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
+/// Returns a tar archive of [`EMPTY_FILES`]. They will belong to root, so they must be writable for
+/// any user that runs the server.
+fn archive_empty_files() -> io::Result<Vec<u8>> {
+    let mut archive = Builder::new(Vec::new());
+    let mut header = Header::new_ustar();
+    header.set_entry_type(EntryType::Directory);
+    header.set_mode(0o777);
+    header.set_size(0);
+    archive.append_data(&mut header.clone(), "appendonlydir", io::empty())?;
+    header.set_entry_type(EntryType::Regular);
+    header.set_mode(0o666);
     for (name, content) in EMPTY_FILES {
-        let path = root.path().join(name);
-        fs::write(&path, content)?;
-        fs::set_permissions(&path, Permissions::from_mode(0o666))?;
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header.clone(), name, content.as_bytes())?;
     }
-    Ok(root)
+    archive.into_inner()
 }
