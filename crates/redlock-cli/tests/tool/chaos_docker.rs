@@ -137,3 +137,43 @@ fn a_threshold_that_a_prolonged_fault_misses_is_inconclusive() {
     let why = "…--max-gap of 2s, but a slow or failed injection…";
     reports(&ended, 2, &json!({ "untested": [why] }));
 }
+
+/// A Docker with a Compose project. The entry point of all its images is `entry`.
+const PROJECT: &str = r#"
+for name; do :; done
+if [ $1 = top ]; then name=$2; fi
+entry=entry image=redis-server variable= status=exited process=app
+case $name in
+    server) command=/usr/bin/valkey-server ;;
+    server-with-file) command=/etc/redis.conf ;;
+    server-with-options) command='--appendonly yes' ;;
+    server-with-script) command=start variable=RUN=redis-server status=running process=redis-server ;;
+    app) command=app variable=REDIS_HOST=redis-server status=running ;;
+    job) command=seed variable=REDIS_HOST=redis-server ;;
+    job-with-option) entry=redis-cli command='-h redis-server' ;;
+    job-with-url) command='seed redis://redis-server' ;;
+    database) command='--port 1' image=mysqld ;;
+esac
+case $* in
+    ps*) printf '%s\n' server server-with-file server-with-options server-with-script \
+        app job job-with-option job-with-url database ;;
+    image*) printf '%s\n' entry $name ;;
+    top*) echo 1 $process ;;
+    *.Args*) printf '%s\n' $entry $command =environment= $variable ;;
+    *.Cmd*) printf '%s\n' $entry $command ;;
+    *{.Image}*) echo $image ;;
+    *.Status*) echo $status ;;
+    *) exit 1 ;;
+esac
+"#;
+
+#[test]
+fn the_nodes_of_a_project_are_its_servers_and_not_their_clients() {
+    let options = "--yes --set=ttl=9s --set=max_ttl=9s --nodes compose:shop";
+    let ended = with_docker(&Scene::new(1), PROJECT, options);
+    let listed = "… server\n… server-with-file\n… server-with-options\n… server-with-script\n…";
+    ended.tells(71, listed);
+    for other in ["  app", "  job", "  database"] {
+        assert!(!ended.stderr.contains(other), "{ended:?}");
+    }
+}

@@ -17,6 +17,7 @@ use super::docker::{
 };
 use super::docker_data::wipe_data;
 use super::docker_network::TemporaryNetwork;
+use super::docker_selection::runs_server;
 use super::memory::SavedMemoryLimits;
 use super::{
     COMMAND_TIMEOUT, DEFAULT_PORT, Nemesis, NemesisError, Nodes, Refusal, ensure_supported,
@@ -230,17 +231,14 @@ impl DockerNodes {
         let label = format!("com.docker.compose.project={project}");
         let mut names = Vec::new();
         for name in names_with_labels(&[&label])? {
-            if command_line_and_env(&name)?
-                .iter()
-                .any(|word| word.ends_with("redis-server") || word.ends_with("valkey-server"))
-            {
+            if runs_server(&name, &command_line_and_env(&name)?)? {
                 names.push(name);
             }
         }
         if names.is_empty() {
             let command = format!("docker ps --filter label={label}");
-            let detail = "no container has redis-server or valkey-server on its command line; list the \
-                 containers by name";
+            let detail = "no container is known to run redis-server or valkey-server; list the \
+                          containers by name";
             return Err(ClusterError::Docker {
                 command,
                 detail: detail.to_owned(),

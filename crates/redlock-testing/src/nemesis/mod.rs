@@ -6,6 +6,7 @@ mod docker;
 mod docker_data;
 mod docker_network;
 mod docker_nodes;
+mod docker_selection;
 mod error;
 mod local_nodes;
 mod memory;
