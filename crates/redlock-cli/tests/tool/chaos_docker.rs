@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use redlock_testing::LocalCluster;
 use serde_json::{Value, json};
 
 use crate::chaos::{calm_scenario, reports, with_docker};
@@ -176,4 +177,29 @@ fn the_nodes_of_a_project_are_its_servers_and_not_their_clients() {
     for other in ["  app", "  job", "  database"] {
         assert!(!ended.stderr.contains(other), "{ended:?}");
     }
+}
+
+/// Runs `redlock chaos` on a container that stands for the scene's server, and whose shell expands
+/// the password.
+fn chaos_in_own_container(scene: &Scene, password: &str) -> Ended {
+    let port = scene.cluster.port(0);
+    let docker = format!(
+        "#!/bin/sh\ncase $* in *.Args*) echo 'redis-server --port {port} --requirepass $PASSWORD' ;; \
+         *) echo image host ;; esac"
+    );
+    scene.write("docker", docker);
+    scene.write("mine.toml", "about = 'x'\nduration = '1s'\nclients = 1");
+    let line = format!(
+        "chmod +x docker; PATH=$PWD:$PATH REDLOCK_PASSWORD={password} \
+         exec redlock chaos --yes --scenario mine.toml --nodes docker:own"
+    );
+    scene.shell(&line).finish()
+}
+
+#[test]
+fn the_given_password_is_tried_if_a_container_refuses_that_of_its_command_line() {
+    let server = LocalCluster::builder().nodes(1);
+    let scene = Scene::of(server.directive("requirepass", "secret"));
+    chaos_in_own_container(&scene, "secret").prints(2, "…the scenario has no faults…");
+    chaos_in_own_container(&scene, "other").tells(71, "…missing or wrong…REDLOCK_PASSWORD…");
 }

@@ -189,9 +189,9 @@ impl DockerNodes {
     }
 
     /// Attaches by name to containers that this project did not set up. A server's port and
-    /// password are read from its container's command line and environment. Pass `password` for
-    /// servers whose password is configured elsewhere. If an aborted test has left a container
-    /// paused or stopped, it is started first.
+    /// password are read from its container's command line and environment. `password` is used if
+    /// they have none, or if the server refuses it. If an aborted test has left a container paused
+    /// or stopped, it is started first.
     ///
     /// This crate sends no commands of its own to a server that accepts only TLS. If you put a
     /// proxy in front of such a server, its URL begins with `rediss://127.0.0.1`. Clients then need
@@ -211,13 +211,19 @@ impl DockerNodes {
     {
         let find = |name: I::Item| Container::start_and_inspect_external(name.into(), password);
         let containers = names.into_iter().map(find).collect::<Result<_, _>>()?;
-        let this = Self {
+        let mut this = Self {
             containers,
             are_ours: false,
             temporary: None,
             memory: SavedMemoryLimits::default(),
         };
-        (0..this.containers.len()).try_for_each(|node| this.check_responds(node))?;
+        for node in 0..this.containers.len() {
+            // The command line may have only a placeholder, which the container's shell expands.
+            if password.is_some() && this.refuses_login(node) {
+                this.containers[node].password = password.map(str::to_owned);
+            }
+            this.check_responds(node)?;
+        }
         Ok(this)
     }
 
@@ -247,6 +253,14 @@ impl DockerNodes {
         Ok(names)
     }
 
+    fn refuses_login(&self, node: usize) -> bool {
+        if self.containers[node].has_tls {
+            return false;
+        }
+        let reply = self.ask(node, &["PING"]);
+        matches!(reply, Ok(Reply::Error(text)) if text.starts_with("NOAUTH"))
+    }
+
     /// Checks that a server responds, so that an unusable server is reported at once and with its
     /// cause, rather than through clients that get no locks.
     fn check_responds(&self, node: usize) -> Result<(), ClusterError> {
@@ -268,7 +282,7 @@ impl DockerNodes {
         match self.ask(node, &["PING"]) {
             Ok(Reply::Simple(_)) => Ok(()),
             Ok(Reply::Error(text)) if text.starts_with("NOAUTH") => Err(unusable(format!(
-                "{text} Give the password as REDLOCK_PASSWORD"
+                "{text} The password is missing or wrong; give it as REDLOCK_PASSWORD"
             ))),
             Ok(reply) => Err(unusable(format!("{reply:?}"))),
             Err(ClusterError::NoAnswer { .. } | ClusterError::Unreachable { .. }) => {
