@@ -203,3 +203,10 @@ fn the_given_password_is_tried_if_a_container_refuses_that_of_its_command_line()
     chaos_in_own_container(&scene, "secret").prints(2, "…the scenario has no faults…");
     chaos_in_own_container(&scene, "other").tells(71, "…missing or wrong…REDLOCK_PASSWORD…");
 }
+
+#[test]
+fn the_error_for_a_container_that_does_not_answer_names_both_causes() {
+    let scene = Scene::new(1);
+    scene.kill(&[0]);
+    chaos_in_own_container(&scene, "unused").tells(71, "…redis.conf…`--port`…rootless Docker…");
+}

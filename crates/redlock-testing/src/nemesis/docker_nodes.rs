@@ -34,9 +34,10 @@ const HINT: &str =
     "run `make docker-up` in a checkout of redlock-quorum to start or repair the five containers";
 /// Advice that is added to the error if a container has exited after its start.
 const EXIT_HINT: &str = "check that the container's image can run `redis-server`";
-/// The usual reason why a running container does not answer at its address.
-const UNREACHABLE_HINT: &str =
-    "rootless Docker and Docker Desktop hide the containers' addresses from the host";
+/// The usual reasons why a running container does not answer at its address.
+const UNREACHABLE_HINT: &str = "if its redis.conf sets another port, repeat that as `--port` on the \
+    server's command line; if rootless Docker or Docker Desktop hides the containers' addresses from \
+    the host, give the nodes by the URLs of their published ports";
 
 /// Redis masters in containers, each with its own address on one network. You need the `docker`
 /// command and permission to use it. Except with [`start`](Self::start), the host must also be able
@@ -272,8 +273,7 @@ impl DockerNodes {
         let address = self.address(node);
         let unreachable = || {
             unusable(format!(
-                "the container is running, but nothing answers at {address}; {UNREACHABLE_HINT}, \
-                 and the nodes must then be given by the URLs of their published ports"
+                "the container is running, but nothing answers at {address}; {UNREACHABLE_HINT}"
             ))
         };
         if self.containers[node].has_tls {
