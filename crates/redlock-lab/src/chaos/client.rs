@@ -193,7 +193,6 @@ impl Client {
 
     async fn run_critical_section(&mut self, next: &NextLock) {
         let (guard, slot) = loop {
-            emit_event(next.attempt_event());
             if self.args.is_job {
                 // A job uses a new `Redlock` for each attempt. Shut the previous one down in the
                 // background, so that it does not delay this attempt.
@@ -201,6 +200,8 @@ impl Client {
                     std::mem::replace(&mut self.redlock, self.settings.clone().connect().await);
                 tokio::spawn(async move { before.shutdown().await });
             }
+            // The wait begins after `connect`, which waits for a hung node although a quorum works.
+            emit_event(next.attempt_event());
             match next.acquire(&self.redlock, self.settings.max_wait()).await {
                 Ok(won) => break won,
                 Err(error) => emit_event(lock_error_event(&error)),
