@@ -96,4 +96,7 @@ fn locks_that_differ_in_an_id_form_a_group() {
     assert_eq!(group_of("lock:account:17"), "lock:account:*");
     assert_eq!(group_of("order/9f3a·pay"), "order/*·pay");
     assert_eq!(group_of("leader"), "leader");
+    assert_eq!(group_of("lock:feed"), "lock:feed");
+    let with_uuid = "order:0b5e77a1-cafe-4d2c-abcd-93f1c07e55aa";
+    assert_eq!(group_of(with_uuid), "order:*-*-*-*-*");
 }
