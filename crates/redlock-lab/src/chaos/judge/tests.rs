@@ -116,7 +116,7 @@ pub(super) fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
     });
 }
 
-fn node(node: usize, nemesis: Nemesis) -> FaultAction {
+pub(super) fn node(node: usize, nemesis: Nemesis) -> FaultAction {
     FaultAction::Node { node, nemesis }
 }
 

@@ -1,37 +1,136 @@
-use super::super::tests::{at, promise, run};
+//! Each threshold is held against a made-up run of a minute. Times are milliseconds.
+
+use std::ops::Range;
+
+use redlock_testing::Nemesis;
+
+use super::super::tests::{at, hit, hold, node, promise, run};
 use super::super::{RunVerdict, judge_run};
 use super::*;
 use crate::chaos::run_log::FailedInjection;
 use crate::chaos::service::locks::{ObservedLocks, tests as monitor};
 use crate::chaos::service::log::InstanceLog;
 
-/// Returns a run of a minute, in which the service makes no progress from 10 s to 20 s.
-fn run_with_service_gap() -> RunLog {
+const NO_THRESHOLDS: Thresholds = Thresholds {
+    min_availability: None,
+    max_gap: None,
+    max_lost_leases: None,
+    max_service_gap: None,
+};
+
+fn max_service_gap(seconds: u64) -> Thresholds {
+    Thresholds {
+        max_service_gap: Some(Duration::from_secs(seconds)),
+        ..NO_THRESHOLDS
+    }
+}
+
+fn judged(log: &RunLog, thresholds: &Thresholds) -> Judgement {
+    let mut scenario = Scenario::of_text("about = 'x'\nduration = '60s'\nclients = 1");
+    scenario.instances = log.service.instances.len();
+    let mut judgement = judge_run(log, &promise(), &scenario);
+    thresholds.judge(&mut judgement, log, &scenario);
+    judgement
+}
+
+fn passes(log: &RunLog, thresholds: &Thresholds) -> bool {
+    judged(log, thresholds).failures.is_empty()
+}
+
+fn run_with_service() -> RunLog {
     let mut log = run(1);
     log.service.locks = ObservedLocks::new(1);
     log.service.instances.push(InstanceLog {
         name: "worker".to_owned(),
         exited_at: None,
     });
+    log
+}
+
+fn send(log: &mut RunLog, time: u64, line: &str) {
+    let locks = &mut log.service.locks;
+    monitor::run(locks, &[0], Some(0), at(time) / monitor::MS, line);
+}
+
+/// The service acquires a lock, and renews it for the last time at the end of `period`.
+fn lead(log: &mut RunLog, period: Range<u64>) {
+    send(log, period.start, "SET a token NX PX 1000");
+    for time in (period.start..=period.end).step_by(500) {
+        send(log, time, "PEXPIRE a 1000");
+    }
+}
+
+/// Returns a run in which the service makes no progress from 10 s to 20 s.
+fn run_with_service_gap() -> RunLog {
+    let mut log = run_with_service();
     for time in (0..10_000).chain(20_000..60_000).step_by(200) {
-        let time = at(time) / monitor::MS;
-        let locks = &mut log.service.locks;
-        monitor::run(locks, &[0], Some(0), time, "SET a token NX PX 1000");
-        monitor::run(locks, &[0], Some(0), time + 5, "DEL a");
+        send(&mut log, time, "SET a token NX PX 1000");
+        send(&mut log, time + 5, "DEL a");
     }
     log
 }
 
+/// Returns a run with a service, in which most nodes hang from 10 s to 18 s.
+fn run_with_outage() -> RunLog {
+    let mut log = run_with_service();
+    for victim in [0, 1] {
+        hit(&mut log, node(victim, Nemesis::Pause), 10_000, 18_000);
+    }
+    log
+}
+
+/// Returns a run in which a client waits 6 s for a free lock.
+fn run_with_gap() -> RunLog {
+    let mut log = run(1);
+    hold(&mut log, 0, [10_000, 16_000, 16_010, 19_000], 1);
+    log
+}
+
+#[test]
+fn max_gap_fails_only_below_the_longest_gap() {
+    for (limit, expected) in [(5_999, false), (6_000, true)] {
+        let thresholds = Thresholds {
+            max_gap: Some(Duration::from_millis(limit)),
+            ..NO_THRESHOLDS
+        };
+        assert_eq!(passes(&run_with_gap(), &thresholds), expected, "{limit}");
+    }
+}
+
+#[test]
+fn min_availability_fails_only_above_the_share_without_a_gap() {
+    for (limit, expected) in [(90.01, false), (89.99, true)] {
+        let thresholds = Thresholds {
+            min_availability: Some(limit),
+            ..NO_THRESHOLDS
+        };
+        assert_eq!(passes(&run_with_gap(), &thresholds), expected, "{limit}");
+    }
+}
+
+#[test]
+fn max_service_gap_fails_only_below_the_absence_of_a_leader() {
+    let mut log = run_with_outage();
+    lead(&mut log, 0..10_000);
+    // So far, the leader never returns.
+    assert!(!passes(&log, &max_service_gap(49)));
+    assert!(passes(&log, &max_service_gap(50)));
+    lead(&mut log, 18_000..60_000);
+    assert!(!passes(&log, &max_service_gap(7)));
+    assert!(passes(&log, &max_service_gap(8)));
+}
+
+#[test]
+fn the_rest_of_a_rare_job_is_no_gap_even_if_an_outage_has_ended_its_run() {
+    let mut log = run_with_outage();
+    lead(&mut log, 0..1_000);
+    send(&mut log, 1_000, "DEL a");
+    lead(&mut log, 9_000..10_000);
+    assert!(passes(&log, &max_service_gap(1)));
+}
+
 #[test]
 fn service_gap_fails_the_run_only_if_it_was_too_long_before_an_injection_failed() {
-    let thresholds = Thresholds {
-        min_availability: None,
-        max_gap: None,
-        max_lost_leases: None,
-        max_service_gap: Some(Duration::from_secs(5)),
-    };
-    let mut scenario = Scenario::of_text("about = 'x'\nduration = '60s'\nclients = 1");
-    scenario.instances = 1;
     for (failed_at, expected) in [
         (9_000, RunVerdict::Inconclusive),
         (14_000, RunVerdict::Inconclusive),
@@ -44,8 +143,7 @@ fn service_gap_fails_the_run_only_if_it_was_too_long_before_an_injection_failed(
             leaves_victim_down: false,
             text: "docker pause failed".to_owned(),
         });
-        let mut judgement = judge_run(&log, &promise(), &scenario);
-        thresholds.judge(&mut judgement, &log, &scenario);
+        let judgement = judged(&log, &max_service_gap(5));
         assert_eq!(judgement.verdict(), expected, "{failed_at}");
     }
 }
