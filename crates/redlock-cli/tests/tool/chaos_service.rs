@@ -126,7 +126,7 @@ fn a_clean_verdict_warns_of_a_lock_that_was_not_acquired_after_the_faults() {
     let ended = start(&scene, "--scenario mine.toml -- sh service.sh").finish();
     ended.prints(
         0,
-        "…CLEAN: …, but the service never acquired lock:x after the faults…",
+        "…not measured…CLEAN: …, but the service never acquired lock:x after the faults…",
     );
 }
 

@@ -141,7 +141,8 @@ pub struct Args {
     #[arg(long, value_name = "COMMAND", value_parser = parse_shell_command)]
     pub(super) check: Option<String>,
     /// Fail if your service made no progress with one of its locks for longer than this. Faults
-    /// count too: the scenario "service" has outages of 6 s.
+    /// count too: the scenario "service" has outages of 6 s. Some gaps cannot be observed, so pass
+    /// --max-gap as well.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     max_service_gap: Option<Duration>,
     /// End the run as inconclusive if your service acquires no lock within this time. By default,

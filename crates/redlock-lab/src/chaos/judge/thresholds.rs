@@ -35,13 +35,16 @@ impl Thresholds {
     /// Adds the missed thresholds to the judgement. If all were met until the faults departed from
     /// their plan, a miss makes the run only inconclusive.
     pub(crate) fn judge(&self, judgement: &mut Judgement, log: &RunLog, scenario: &Scenario) {
+        judgement
+            .caveats
+            .extend(self.describe_unmeasured(judgement));
         let missed = self.describe_missed(Figures {
             share: judgement.availability.share * 100.0,
             gap: judgement.availability.longest_gap(),
             losses: judgement.counts.losses,
             service_gap: judgement
                 .slowest_service_lock()
-                .map(|one| (one.longest_gap, one.lock.as_str())),
+                .and_then(|one| Some((one.longest_gap?, one.lock.as_str()))),
         });
         let failures = log.failed_injections.iter().map(|one| one.at);
         let Some(departed_at) = failures.chain(log.overrun_at).min() else {
@@ -59,6 +62,20 @@ impl Thresholds {
                 "{text}, but a slow or failed injection changed the faults from {at:.1?} on"
             ));
         }
+    }
+
+    /// Describes what the thresholds cannot have noticed.
+    fn describe_unmeasured(&self, judgement: &Judgement) -> Vec<String> {
+        let mut unmeasured = Vec::new();
+        let mut locks = judgement.service_locks.iter();
+        if self.max_service_gap.is_some() && locks.all(|lock| lock.longest_gap.is_none()) {
+            unmeasured.push(
+                "--max-service-gap had nothing to measure, because no lock of the service was in \
+                 steady use or visibly interrupted; --max-gap limits outages of the lock itself"
+                    .to_owned(),
+            );
+        }
+        unmeasured
     }
 
     fn describe_missed(&self, figures: Figures<'_>) -> Vec<String> {

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use redlock_console::output::{escaped, short};
+use redlock_console::output::escaped;
 use serde_json::{Value, json};
 
 use super::text::pluralize;
@@ -63,7 +63,7 @@ pub(super) fn key_figures(data: ReportData<'_>) -> Vec<(String, &'static str)> {
     };
     let taken_over = log.hits().filter(Hit::was_taken_over).count();
     let slowest = data.judgement.slowest_service_lock();
-    let gap = slowest.map_or_else(|| "none".to_owned(), |lock| short(lock.longest_gap));
+    let gap = service_locks::format_gap(slowest.and_then(|lock| lock.longest_gap));
     vec![
         (check.to_owned(), "your check"),
         (

@@ -1,5 +1,7 @@
 //! The figures of the service's locks, as text, HTML and JSON.
 
+use std::time::Duration;
+
 use redlock_console::output::{escaped, short};
 use serde_json::{Value, json};
 
@@ -57,7 +59,8 @@ pub(super) fn as_json(data: ReportData<'_>) -> Value {
     if data.log.service.instances.is_empty() {
         return Value::Null;
     }
-    let gap = |lock: &LockFigures| round_to_micros(lock.longest_gap.as_secs_f64());
+    let gap =
+        |lock: &LockFigures| round_to_micros(lock.longest_gap.unwrap_or_default().as_secs_f64());
     let locks = data.judgement.service_locks.iter().map(|lock| {
         json!({
             "lock": lock.lock,
@@ -74,6 +77,10 @@ pub(super) fn as_json(data: ReportData<'_>) -> Value {
     })
 }
 
+pub(super) fn format_gap(gap: Option<Duration>) -> String {
+    gap.map_or_else(|| "not measured".to_owned(), short)
+}
+
 fn rows(data: ReportData<'_>) -> Vec<[String; 6]> {
     let shown = data.judgement.service_locks.iter().take(ROWS_MAX);
     let rows = shown.map(|lock| {
@@ -82,7 +89,7 @@ fn rows(data: ReportData<'_>) -> Vec<[String; 6]> {
             lock.acquisitions.to_string(),
             lock.hits.to_string(),
             lock.takeovers.to_string(),
-            short(lock.longest_gap),
+            format_gap(lock.longest_gap),
             lock.recovery.map_or_else(|| "never".to_owned(), short),
         ]
     });

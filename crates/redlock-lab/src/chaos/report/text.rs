@@ -99,6 +99,10 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         text.push_str("  long waits for a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
+    if !judgement.caveats.is_empty() {
+        text.push_str("  warnings:\n");
+        write_bullet_list(&mut text, "   ", &judgement.caveats, FAILURES_SHOWN);
+    }
     text.push_str(&describe_verdict(data));
     if let Some(overlaps) = &judgement.overlaps {
         let _ = write!(text, "; {overlaps}");

@@ -147,3 +147,15 @@ fn service_gap_fails_the_run_only_if_it_was_too_long_before_an_injection_failed(
         assert_eq!(judgement.verdict(), expected, "{failed_at}");
     }
 }
+
+#[test]
+fn max_service_gap_warns_but_passes_if_it_has_measured_nothing() {
+    let mut log = run_with_service();
+    lead(&mut log, 0..10_000);
+    let judgement = judged(&log, &max_service_gap(1));
+    assert_eq!(judgement.service_locks[0].longest_gap, None);
+    assert_eq!(judgement.failures, [""; 0]);
+    assert!(judgement.caveats[0].contains("nothing to measure"));
+    let measured = judged(&run_with_service_gap(), &max_service_gap(1));
+    assert_eq!(measured.caveats, [""; 0]);
+}
