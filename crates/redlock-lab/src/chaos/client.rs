@@ -21,6 +21,7 @@ use super::event::{ELECTION_RESOURCE, EventKind, MissReason, Sharing, resource_n
 use super::event_writer::{ReportedLease, emit_event, emit_event_at};
 use super::scenario::Workload;
 use super::shared_counter::Counter;
+use super::standing_lock;
 use super::workload::NextLock;
 use crate::unavailable_node_report::UnavailableNode;
 use redlock_testing::support::Random;
@@ -70,6 +71,9 @@ pub struct Args {
     /// Connect anew for each lock, as a job does that is started again and again, and hold none for long.
     #[arg(long)]
     pub(super) is_job: bool,
+    /// Also hold one lock throughout, as a leader does.
+    #[arg(long)]
+    standing_lock: bool,
 }
 
 impl Args {
@@ -113,6 +117,7 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
     // that reconnects for each lock) is too short-lived for that.
     let watches = args.work.lead_one_in > 0;
     let watched = (!args.is_job).then(|| redlock.clone());
+    let standing_owner = args.standing_lock.then(|| args.owner.clone());
     let counter = args.counter.as_deref().map(Counter::open).transpose();
     let counter = counter.map_err(Failure::refused("open the shared file"))?;
     let stop = CancellationToken::new();
@@ -137,9 +142,16 @@ pub async fn run(mut args: Args) -> Result<Exit, Failure> {
             None => pending().await,
         }
     };
+    let standing = async {
+        match watched.as_ref().zip(standing_owner) {
+            Some((redlock, owner)) => standing_lock::hold(redlock, &owner).await,
+            None => pending().await,
+        }
+    };
     tokio::select! {
         () = client.run_workload() => {}
         _ = watch => {}
+        () = standing => {}
         // Dropping the work future cancels a pending wait and releases a held lock.
         () = stop.cancelled() => {}
     }

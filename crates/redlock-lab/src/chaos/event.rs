@@ -64,6 +64,10 @@ pub(crate) enum EventKind {
     Nodes { lost: Vec<UnavailableNode> },
     /// The client has seen the leader change. `term` is `None` if there is no leader.
     Leader { term: Option<u64> },
+    /// The client has acquired the [standing lock](super::standing_lock).
+    StandingAcquired,
+    /// The client has lost the standing lock.
+    StandingLost { why: String },
     /// The client has hit an unexpected error, which fails the run.
     Failed { error: String },
 }

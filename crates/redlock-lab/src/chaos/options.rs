@@ -120,9 +120,11 @@ pub struct Args {
     /// Fail if a lock was unavailable to the built-in clients for longer than this.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     max_gap: Option<Duration>,
-    /// Fail if the built-in clients lost more than this many leases while they held them.
+    /// Fail if the built-in clients lost more than this many leases while they held them. With this
+    /// option, one of them also holds a lock throughout, as a leader does. The leases of your
+    /// service are not counted.
     #[arg(long, value_name = "N")]
-    max_lost_leases: Option<usize>,
+    pub(super) max_lost_leases: Option<usize>,
     /// Run the scenario twice with the same seed, first with plain Redlock and then with this
     /// library, and compare the verdicts. Plain Redlock has no restart or clock protection, no
     /// renewal and no wait queue, and its store does not check fencing tokens. The exit code is

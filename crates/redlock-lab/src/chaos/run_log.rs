@@ -32,6 +32,8 @@ pub(crate) struct RunLog {
     /// The display names of the nodes.
     pub(crate) nodes: Vec<String>,
     pub(crate) clients: Vec<ClientLog>,
+    /// Whether the run has a [standing lock](super::standing_lock) that has never been acquired.
+    pub(crate) awaits_standing_lock: bool,
     pub(crate) service: ServiceLog,
     pub(crate) faults: Vec<AppliedFault>,
     /// The faults that never started, because earlier faults were healed too late.
@@ -91,6 +93,8 @@ pub(crate) struct ClientLog {
     pub(crate) kill_times: Vec<Option<u64>>,
     pub(crate) holds: Vec<Hold>,
     pub(crate) waits: Vec<FailedWait>,
+    /// Each loss of the standing lock: its time and its reason.
+    pub(crate) standing_losses: Vec<(u64, String)>,
     /// Each change of the set of unavailable nodes: its time and the new set.
     pub(crate) lost_nodes: Vec<(u64, Vec<UnavailableNode>)>,
     /// Each leader that the client saw, as `(life, time, term)`. `life` is the number of the
@@ -357,6 +361,8 @@ impl RunLog {
             EventKind::Unconfirmed { failures } => log.unconfirmed.push(failures),
             EventKind::Leader { term } => log.leaders.extend(term.map(|term| (life, at, term))),
             EventKind::Nodes { lost } => log.lost_nodes.push((at, lost)),
+            EventKind::StandingAcquired => self.awaits_standing_lock = false,
+            EventKind::StandingLost { why } => log.standing_losses.push((at, why)),
             EventKind::Failed { error } => {
                 self.errors.push(format!("client {client} failed: {error}"));
             }
@@ -501,7 +507,11 @@ impl RunLog {
         if let Some(client) = clients.position(|client| client.kill_times.is_empty()) {
             return Some(format!("client {client} was not ready"));
         }
-        (self.acquired_lock_count() == 0).then(|| "no client acquired a lock".to_owned())
+        if self.acquired_lock_count() == 0 {
+            return Some("no client acquired a lock".to_owned());
+        }
+        self.awaits_standing_lock
+            .then(|| "the lock for --max-lost-leases was not acquired".to_owned())
     }
 
     /// Records that a key was seen on a node by the scan that started at `began`. The start of the
@@ -607,6 +617,17 @@ impl ClientLog {
     pub(crate) fn hold_end_or_kill_time(&self, hold: &Hold) -> u64 {
         let killed_at = self.killed_at(hold.life);
         hold.effective_end().min(killed_at.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the time and the reason of each lost lease.
+    pub(crate) fn losses(&self) -> impl Iterator<Item = (u64, &str)> {
+        let locks = self.holds.iter().filter(|hold| hold.resource_index == 0);
+        let of_workload = locks.filter_map(|hold| match &hold.end {
+            HoldEnd::Lost { at, why } => Some((*at, why.as_str())),
+            HoldEnd::Open | HoldEnd::Released { .. } => None,
+        });
+        let standing = self.standing_losses.iter();
+        of_workload.chain(standing.map(|(at, why)| (*at, why.as_str())))
     }
 
     pub(crate) fn want_periods(&self) -> impl Iterator<Item = WantPeriod> {

@@ -27,7 +27,7 @@ pub(super) fn run(clients: usize) -> RunLog {
     log
 }
 
-fn say(log: &mut RunLog, client: usize, ms: u64, what: EventKind) {
+pub(super) fn say(log: &mut RunLog, client: usize, ms: u64, what: EventKind) {
     log.handle_event(client, 1, Event { at: at(ms), what }, at(ms));
 }
 
@@ -62,7 +62,12 @@ pub(super) fn hold(
     say(log, client, to, EventKind::Released);
 }
 
-fn acquire(log: &mut RunLog, client: usize, [asked, from, deadline]: [u64; 3], fencing_token: u64) {
+pub(super) fn acquire(
+    log: &mut RunLog,
+    client: usize,
+    [asked, from, deadline]: [u64; 3],
+    fencing_token: u64,
+) {
     ask(log, client, asked);
     let token = format!("client-{client}.1:{fencing_token}");
     say(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use redlock_console::output;
 
 use super::super::format_occurrences;
-use super::super::run_log::{HoldEnd, RunLog};
+use super::super::run_log::{ClientLog, RunLog};
 use super::super::scenario::Scenario;
 use super::{Availability, Judgement, LockFigures, nanos};
 
@@ -37,7 +37,7 @@ impl Thresholds {
     pub(crate) fn judge(&self, judgement: &mut Judgement, log: &RunLog, scenario: &Scenario) {
         judgement
             .caveats
-            .extend(self.describe_unmeasured(judgement));
+            .extend(self.describe_unmeasured(judgement, scenario));
         let missed = self.describe_missed(Figures {
             share: judgement.availability.share * 100.0,
             gap: judgement.availability.longest_gap(),
@@ -65,13 +65,20 @@ impl Thresholds {
     }
 
     /// Describes what the thresholds cannot have noticed.
-    fn describe_unmeasured(&self, judgement: &Judgement) -> Vec<String> {
+    fn describe_unmeasured(&self, judgement: &Judgement, scenario: &Scenario) -> Vec<String> {
         let mut unmeasured = Vec::new();
         let mut locks = judgement.service_locks.iter();
         if self.max_service_gap.is_some() && locks.all(|lock| lock.longest_gap.is_none()) {
             unmeasured.push(
                 "--max-service-gap had nothing to measure, because no lock of the service was in \
                  steady use or visibly interrupted; --max-gap limits outages of the lock itself"
+                    .to_owned(),
+            );
+        }
+        if self.max_lost_leases.is_some() && scenario.instances > 0 {
+            unmeasured.push(
+                "--max-lost-leases counts the leases of the built-in clients, and not those of your \
+                 service"
                     .to_owned(),
             );
         }
@@ -130,12 +137,11 @@ impl<'a> Figures<'a> {
         let availability = Availability::until(end, log);
         let unavailable = (1.0 - availability.share) * end.saturating_sub(log.began_at) as f64;
         let length = nanos(scenario.duration).max(log.ended_at - log.began_at);
-        let locks = log.holds().filter(|hold| hold.resource_index == 0);
-        let lost = locks.filter(|hold| matches!(hold.end, HoldEnd::Lost { at, .. } if at < end));
+        let losses = log.clients.iter().flat_map(ClientLog::losses);
         Self {
             share: (1.0 - unavailable / length as f64) * 100.0,
             gap: availability.longest_gap(),
-            losses: lost.count(),
+            losses: losses.filter(|(at, _)| *at < end).count(),
             service_gap: service
                 .iter()
                 .map(|one| (one.longest_gap_until(end), one.lock.as_str()))

@@ -118,7 +118,10 @@ fn key_figures_of_clients(data: ReportData<'_>) -> Vec<(String, &'static str)> {
             Violation::LossLate { .. } | Violation::Revived { .. }
         )
     };
-    let lost = if judgement.violations.iter().any(is_late) {
+    // The judge does not time the losses of the standing lock.
+    let mut clients = data.log.clients.iter();
+    let has_untimed_loss = clients.any(|client| !client.standing_losses.is_empty());
+    let lost = if has_untimed_loss || judgement.violations.iter().any(is_late) {
         "leases lost"
     } else {
         "leases lost, all reported in time"

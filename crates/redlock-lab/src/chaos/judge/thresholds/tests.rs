@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use redlock_testing::Nemesis;
 
-use super::super::tests::{at, hit, hold, node, promise, run};
+use super::super::tests::{acquire, at, hit, hold, node, promise, run, say};
 use super::super::{RunVerdict, judge_run};
 use super::*;
+use crate::chaos::event::EventKind;
 use crate::chaos::run_log::FailedInjection;
 use crate::chaos::service::locks::{ObservedLocks, tests as monitor};
 use crate::chaos::service::log::InstanceLog;
@@ -158,4 +159,29 @@ fn max_service_gap_warns_but_passes_if_it_has_measured_nothing() {
     assert!(judgement.caveats[0].contains("nothing to measure"));
     let measured = judged(&run_with_service_gap(), &max_service_gap(1));
     assert_eq!(measured.caveats, [""; 0]);
+}
+
+fn max_lost_leases(limit: usize) -> Thresholds {
+    Thresholds {
+        max_lost_leases: Some(limit),
+        ..NO_THRESHOLDS
+    }
+}
+
+#[test]
+fn max_lost_leases_fails_only_below_the_losses_of_the_workload_and_the_standing_lock() {
+    let mut log = run(1);
+    let why = "expired".to_owned();
+    acquire(&mut log, 0, [1_000, 1_010, 4_000], 1);
+    say(&mut log, 0, 4_000, EventKind::Lost { why: why.clone() });
+    say(&mut log, 0, 4_000, EventKind::StandingLost { why });
+    assert!(!passes(&log, &max_lost_leases(1)));
+    assert!(passes(&log, &max_lost_leases(2)));
+}
+
+#[test]
+fn max_lost_leases_warns_that_it_ignores_the_service() {
+    let judgement = judged(&run_with_service(), &max_lost_leases(0));
+    assert!(judgement.caveats[0].contains("not those of your service"));
+    assert_eq!(judged(&run(1), &max_lost_leases(0)).caveats, [""; 0]);
 }

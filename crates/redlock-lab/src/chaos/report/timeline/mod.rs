@@ -18,7 +18,7 @@ use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::describe_violation;
 use crate::chaos::plan::FaultAction;
-use crate::chaos::run_log::{AppliedFault, HoldEnd, RunLog};
+use crate::chaos::run_log::{AppliedFault, RunLog};
 use crate::chaos::scenario::ClientFault;
 
 const TOP: f64 = 22.0;
@@ -238,11 +238,9 @@ impl Timeline<'_> {
         self.draw_shaded_columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
         self.draw_shaded_columns("holding", &holding, 0.0, height);
         self.draw_client_faults(client, height);
-        for hold in &log.holds {
-            if let HoldEnd::Lost { at, why } = &hold.end {
-                let title = format!("lost at {:.1} s: {why}", data.seconds_since_start(*at));
-                self.draw_instant_marker("lost", *at, height, &title);
-            }
+        for (at, why) in log.losses() {
+            let title = format!("lost at {:.1} s: {why}", data.seconds_since_start(at));
+            self.draw_instant_marker("lost", at, height, &title);
         }
         self.y += height + space;
     }
