@@ -498,7 +498,10 @@ fn parse_clock_step(value: &DeValue<'_>) -> Result<ClockStep, String> {
     let DeValue::String(text) = value else {
         return Err(expected());
     };
-    let parse = |text: &str| humantime::parse_duration(text.trim()).map_err(|_| expected());
+    let parse = |text: &str| {
+        let step = humantime::parse_duration(text.trim()).map_err(|_| expected())?;
+        values::check_value_max(step)
+    };
     match text.strip_prefix('-') {
         Some(back) => parse(back).map(ClockStep::Backward),
         None => parse(text.trim_start_matches('+')).map(ClockStep::Forward),

@@ -125,6 +125,10 @@ fn scenario_errors_have_a_cause_and_a_location() {
             "[[fault]]\nnemesis = \"command\"\nrun = \"a\"\nfor = \"1s\"",
             "for: needs undo",
         ),
+        (
+            "[[fault]]\nnemesis = \"pause\"\nfor = \"18446744073709551615s\"",
+            "for: \"18446744073709551615s\"; must be at most 100 years",
+        ),
         ("instances = 64", "between 1 and 63"),
         ("[settings]\nnodes = [\"a\"]", "settings.nodes"),
         ("[settings]\nttl = \"3\"", "t.toml:4:7: settings.ttl: "),

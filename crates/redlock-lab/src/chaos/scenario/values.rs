@@ -14,6 +14,10 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The shortest TTL that the library accepts.
 const TTL_MIN: Duration = Duration::from_millis(10);
 
+/// The longest duration in a scenario: 100 years. Sums of a few such durations still fit the 64-bit
+/// nanoseconds of a run's log.
+const VALUE_MAX: Duration = Duration::from_secs(36_525 * 24 * 3600);
+
 /// A range from which a duration is drawn. Written as `"2s"` for a fixed duration, or as `["1s",
 /// "3s"]` for a random one in between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +73,18 @@ pub(super) fn parse_fault_interval(value: &DeValue<'_>) -> Result<DurationRange,
 }
 
 pub(super) fn parse_duration_value(value: &DeValue<'_>) -> Result<Duration, String> {
+    parse_unbounded_duration(value).and_then(check_value_max)
+}
+
+pub(super) fn check_value_max(duration: Duration) -> Result<Duration, String> {
+    if duration > VALUE_MAX {
+        return Err("must be at most 100 years".to_owned());
+    }
+    Ok(duration)
+}
+
+/// Parses a duration whose bound the caller checks.
+pub(super) fn parse_unbounded_duration(value: &DeValue<'_>) -> Result<Duration, String> {
     let expected = || "must be a duration with a unit, such as \"250ms\" or \"1m30s\"".to_owned();
     value
         .as_str()
