@@ -34,7 +34,7 @@ const TURN: Duration = Duration::from_secs(3);
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long after the fault phase a fault that has not succeeded yet keeps trying. Other faults may
 /// have occupied the instances until then.
-const OVERTIME: Duration = Duration::from_secs(15);
+pub(super) const OVERTIME: Duration = Duration::from_secs(15);
 
 /// One repetition of an aimed fault.
 #[derive(Debug, Clone, PartialEq)]

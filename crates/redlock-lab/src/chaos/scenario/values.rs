@@ -34,6 +34,10 @@ impl DurationRange {
         }
     }
 
+    pub(crate) fn longest(self) -> Duration {
+        self.high
+    }
+
     pub(crate) fn draw(self, rng: &mut Random) -> Duration {
         Duration::from_secs_f64(rng.f64_between(self.low.as_secs_f64(), self.high.as_secs_f64()))
     }
