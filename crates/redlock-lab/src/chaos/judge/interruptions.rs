@@ -32,15 +32,14 @@ pub(super) fn find_interruptions<'a>(
         while let Some(overlapping) = holds.next_if(|next| next.from < last.until) {
             last = max_by_key(last, overlapping, |hold| hold.until);
         }
-        let from = last_use(last);
-        time_with_lock += from - first.from;
-        let is_busy = time_with_lock > from.saturating_sub(log.began_at) / 2;
+        time_with_lock += last.until.saturating_sub(first.from);
+        let is_busy = time_with_lock > last.until.saturating_sub(log.began_at) / 2;
         let has_expired = !last.is_released && last.until < log.ended_at;
         let is_outage = !with_quorum.iter().any(|one| one.contains(&last.until));
         if is_busy && has_expired && is_outage {
             interruptions.push(Interruption {
                 lock: &last.lock,
-                from,
+                from: last_renewal(last),
                 resumed_at: holds.peek().map(|next| next.from),
             });
         }
@@ -48,10 +47,7 @@ pub(super) fn find_interruptions<'a>(
     interruptions
 }
 
-/// Returns when a hold was released, or else when it was last renewed.
-fn last_use(hold: &ObservedHold) -> u64 {
-    if hold.is_released {
-        return hold.until;
-    }
+/// Returns when an expired hold was last renewed, or else when it was acquired.
+fn last_renewal(hold: &ObservedHold) -> u64 {
     hold.until.saturating_sub(nanos(hold.ttl)).max(hold.from)
 }

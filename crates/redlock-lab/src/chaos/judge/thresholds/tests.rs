@@ -122,6 +122,13 @@ fn max_service_gap_fails_only_below_the_absence_of_a_leader() {
 }
 
 #[test]
+fn max_service_gap_sees_an_outage_before_the_first_renewal() {
+    let mut log = run_with_outage();
+    send(&mut log, 0, "SET a token NX PX 15000");
+    assert!(!passes(&log, &max_service_gap(30)));
+}
+
+#[test]
 fn the_rest_of_a_rare_job_is_no_gap_even_if_an_outage_has_ended_its_run() {
     let mut log = run_with_outage();
     lead(&mut log, 0..1_000);
