@@ -1,42 +1,54 @@
 //! The warnings about scheduled faults that do not fit into a run's duration.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::aim;
 use super::scenario::{Fault, Scenario, Timing, duration_for_fault_phase, fault_phase_end};
+
+/// The length of a fault such as a flush, which only has to start before the fault phase ends.
+const INSTANT: Duration = Duration::from_nanos(1);
 
 /// Describes each scheduled fault that is healed early, as a sentence without a full stop. Only a
 /// fault's first repetition counts, because any duration may cut the last one short.
 pub(super) fn describe_shortened_faults(scenario: &Scenario) -> Vec<String> {
     let faults = scenario.faults.iter();
     let played = faults.filter(|fault| !scenario.excludes_fault(fault.name));
-    played
-        .filter_map(|fault| describe_cut(fault, scenario.duration))
+    let scheduled = played.filter_map(|fault| Some((fault, first_period(fault)?)));
+    let last_end = scheduled.clone().map(|(_, period)| period.end).max();
+    let sufficient = duration_for_fault_phase(last_end.unwrap_or_default());
+    let seconds = sufficient.as_secs_f64().ceil();
+    scheduled
+        .filter_map(|(fault, period)| describe_cut(fault, period, scenario.duration))
+        .map(|cut| format!("{cut}; a duration of {seconds}s is sufficient"))
         .collect()
 }
 
-fn describe_cut(fault: &Fault, duration: Duration) -> Option<String> {
-    let at = match fault.timing {
-        Timing::Once { at } | Timing::Repeated { at, .. } => at,
-        Timing::Random => return None,
-    };
-    let planned = fault.duration?.longest();
+/// Returns the longest period that the first repetition of a scheduled fault can take.
+fn first_period(fault: &Fault) -> Option<Range<Duration>> {
+    let length = fault.duration.map_or(INSTANT, |range| range.longest());
+    match fault.timing {
+        Timing::Once { at } | Timing::Repeated { at, .. } => Some(at..at + length),
+        Timing::Random => None,
+    }
+}
+
+fn describe_cut(fault: &Fault, period: Range<Duration>, duration: Duration) -> Option<String> {
+    let at = period.start;
+    let planned = period.end - at;
     let end = fault_phase_end(duration);
     let overtime = match fault.aim {
         Some(_) => aim::OVERTIME,
         None => Duration::ZERO,
     };
     // A fault that never starts makes the run inconclusive instead.
-    if at >= end || at + planned <= end + overtime {
+    if at >= end || period.end <= end + overtime {
         return None;
     }
     let left = end + overtime - at;
-    let sufficient = duration_for_fault_phase(at + planned);
     Some(format!(
-        "the duration of {duration:?} cuts {} at {at:?} from {planned:?} to {left:?}; a duration of \
-         {}s is sufficient",
+        "the duration of {duration:?} shortens the fault `{}` at {at:?} from {planned:?} to {left:?}",
         fault.name,
-        sufficient.as_secs_f64().ceil(),
     ))
 }
 

@@ -11,13 +11,21 @@ fn warnings(duration: u64, length: u64) -> Vec<String> {
 fn a_cut_is_named_with_the_shortest_sufficient_duration() {
     for (length, sufficient) in [(3, 7), (30, 35)] {
         let expected = format!(
-            "the duration of 4s cuts pause at 2s from {length}s to 1.2s; a duration of \
-             {sufficient}s is sufficient"
+            "the duration of 4s shortens the fault `pause` at 2s from {length}s to 1.2s; a \
+             duration of {sufficient}s is sufficient"
         );
         assert_eq!(warnings(4, length), [expected]);
         assert_eq!(warnings(sufficient - 1, length).len(), 1);
         assert_eq!(warnings(sufficient, length), [""; 0]);
     }
+}
+
+#[test]
+fn the_sufficient_duration_covers_later_faults_too() {
+    let mut scenario = Scenario::load("minority-down", &Overrides::default()).unwrap();
+    scenario.duration = Duration::from_secs(4);
+    let warnings = describe_shortened_faults(&scenario);
+    assert!(warnings[0].ends_with("14s is sufficient"), "{warnings:?}");
 }
 
 #[test]
