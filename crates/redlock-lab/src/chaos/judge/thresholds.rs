@@ -11,6 +11,7 @@ use redlock_console::output;
 use super::super::format_occurrences;
 use super::super::run_log::{ClientLog, RunLog};
 use super::super::scenario::Scenario;
+use super::super::standing_lock::HOLDER;
 use super::{Availability, Judgement, LockFigures, nanos};
 
 #[derive(Debug)]
@@ -37,7 +38,7 @@ impl Thresholds {
     pub(crate) fn judge(&self, judgement: &mut Judgement, log: &RunLog, scenario: &Scenario) {
         judgement
             .caveats
-            .extend(self.describe_unmeasured(judgement, scenario));
+            .extend(self.describe_unmeasured(judgement, log, scenario));
         let missed = self.describe_missed(Figures {
             share: judgement.availability.share * 100.0,
             gap: judgement.availability.longest_gap(),
@@ -65,7 +66,12 @@ impl Thresholds {
     }
 
     /// Describes what the thresholds cannot have noticed.
-    fn describe_unmeasured(&self, judgement: &Judgement, scenario: &Scenario) -> Vec<String> {
+    fn describe_unmeasured(
+        &self,
+        judgement: &Judgement,
+        log: &RunLog,
+        scenario: &Scenario,
+    ) -> Vec<String> {
         let mut unmeasured = Vec::new();
         let mut locks = judgement.service_locks.iter();
         if self.max_service_gap.is_some() && locks.all(|lock| lock.longest_gap.is_none()) {
@@ -81,6 +87,13 @@ impl Thresholds {
                  service"
                     .to_owned(),
             );
+        }
+        let mut kills = log.clients[HOLDER].kill_times.iter().flatten();
+        if self.max_lost_leases.is_some() && kills.any(|at| *at < log.ended_at) {
+            unmeasured.push(format!(
+                "--max-lost-leases may have missed an outage, because a fault killed client \
+                 {HOLDER}, which holds a lock throughout the run"
+            ));
         }
         unmeasured
     }

@@ -192,3 +192,10 @@ fn max_lost_leases_warns_that_it_ignores_the_service() {
     assert!(judgement.caveats[0].contains("not those of your service"));
     assert_eq!(judged(&run(1), &max_lost_leases(0)).caveats, [""; 0]);
 }
+
+#[test]
+fn max_lost_leases_warns_if_the_holder_of_the_standing_lock_was_killed() {
+    let mut log = run(1);
+    log.clients[0].kill_times = vec![Some(at(1_000)), None];
+    assert!(judged(&log, &max_lost_leases(0)).caveats[0].contains("killed client 0"));
+}
