@@ -154,10 +154,11 @@ case $name in
     job-with-option) entry=redis-cli command='-h redis-server' ;;
     job-with-url) command='seed redis://redis-server' ;;
     database) command='--port 1' image=mysqld ;;
+    sentinel) command='/etc/sentinel.conf --sentinel' ;;
 esac
 case $* in
     ps*) printf '%s\n' server server-with-file server-with-options server-with-script \
-        app job job-with-option job-with-url database ;;
+        app job job-with-option job-with-url database sentinel ;;
     image*) printf '%s\n' entry $name ;;
     top*) echo 1 $process ;;
     *.Args*) printf '%s\n' $entry $command =environment= $variable ;;
@@ -174,7 +175,7 @@ fn the_nodes_of_a_project_are_its_servers_and_not_their_clients() {
     let ended = with_docker(&Scene::new(1), PROJECT, options);
     let listed = "… server\n… server-with-file\n… server-with-options\n… server-with-script\n…";
     ended.tells(71, listed);
-    for other in ["  app", "  job", "  database"] {
+    for other in ["  app", "  job", "  database", "  sentinel"] {
         assert!(!ended.stderr.contains(other), "{ended:?}");
     }
 }

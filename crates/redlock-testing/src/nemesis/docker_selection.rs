@@ -10,6 +10,9 @@ const SERVER_PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];
 
 /// Whether a container runs a server. `words` are its command line and its environment variables.
 pub(super) fn runs_server(name: &str, words: &[String]) -> Result<bool, ClusterError> {
+    if words.iter().any(|word| word == "--sentinel") {
+        return Ok(false);
+    }
     if has_server_program(words) || passes_options_to_server(name)? {
         return Ok(true);
     }
