@@ -5,12 +5,13 @@
 
 use std::cmp::max_by_key;
 
+use super::super::plan::FaultAction;
 use super::super::run_log::RunLog;
 use super::super::service::locks::ObservedHold;
 use super::{Guarantees, nanos};
 
 pub(super) struct Interruption<'a> {
-    /// The last lock of the service, which expired in the outage.
+    /// The last lock of the service, which was lost in the outage.
     pub(super) lock: &'a str,
     pub(super) from: u64,
     /// When the service next held any lock.
@@ -34,12 +35,15 @@ pub(super) fn find_interruptions<'a>(
         }
         time_with_lock += last.until.saturating_sub(first.from);
         let is_busy = time_with_lock > last.until.saturating_sub(log.began_at) / 2;
-        let has_expired = !last.is_released && last.until < log.ended_at;
         let is_outage = !with_quorum.iter().any(|one| one.contains(&last.until));
-        if is_busy && has_expired && is_outage {
+        if is_busy
+            && is_outage
+            && last.until < log.ended_at
+            && let Some(from) = last_use_if_lost(last, log, guarantees)
+        {
             interruptions.push(Interruption {
                 lock: &last.lock,
-                from: last_renewal(last),
+                from,
                 resumed_at: holds.peek().map(|next| next.from),
             });
         }
@@ -47,7 +51,21 @@ pub(super) fn find_interruptions<'a>(
     interruptions
 }
 
-/// Returns when an expired hold was last renewed, or else when it was acquired.
-fn last_renewal(hold: &ObservedHold) -> u64 {
-    hold.until.saturating_sub(nanos(hold.ttl)).max(hold.from)
+/// Returns until when a lost hold was known to be in use; `None` if its holder has released it.
+fn last_use_if_lost(hold: &ObservedHold, log: &RunLog, guarantees: &Guarantees) -> Option<u64> {
+    if !hold.is_released {
+        return Some(hold.until.saturating_sub(nanos(hold.ttl)).max(hold.from));
+    }
+    // The observed keys survive a data loss, so the rollback of an attempt then looks like a release.
+    let data_losses = log.faults.iter().filter(|fault| match &fault.action {
+        FaultAction::Node { node, nemesis } => {
+            !guarantees.quarantine.after(*node, nemesis).is_zero()
+        }
+        FaultAction::Client { .. } | FaultAction::Command { .. } => false,
+    });
+    let held = hold.from..hold.until;
+    data_losses
+        .map(|fault| fault.at)
+        .filter(|at| held.contains(at))
+        .max()
 }

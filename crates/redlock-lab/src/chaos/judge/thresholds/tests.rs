@@ -128,6 +128,20 @@ fn max_service_gap_sees_an_outage_before_the_first_renewal() {
     assert!(!passes(&log, &max_service_gap(30)));
 }
 
+/// After the flush, the rollback of an attempt looks like the leader's release.
+#[test]
+fn max_service_gap_sees_a_leader_whose_keys_were_flushed() {
+    let mut log = run_with_service();
+    for victim in [0, 1] {
+        hit(&mut log, node(victim, Nemesis::FlushAll), 10_000, 10_000);
+    }
+    lead(&mut log, 0..10_000);
+    send(&mut log, 10_500, "DEL a");
+    lead(&mut log, 18_000..60_000);
+    assert!(!passes(&log, &max_service_gap(7)));
+    assert!(passes(&log, &max_service_gap(8)));
+}
+
 #[test]
 fn the_rest_of_a_rare_job_is_no_gap_even_if_an_outage_has_ended_its_run() {
     let mut log = run_with_outage();
