@@ -386,6 +386,14 @@ impl SimServer {
         self.with(|server| server.is_replica())
     }
 
+    /// Whether the server's ACL lets a release fail, but not the `SET` of a restore.
+    pub(super) fn refuses_releases(&self) -> bool {
+        self.with(|server| {
+            let mut users = server.settings_mut().users.values();
+            users.any(|user| user.denied.contains("get"))
+        })
+    }
+
     /// Returns which data survives a crash that loses unsynced writes. The server loses the last
     /// second, unless it syncs every write.
     pub(super) fn data_after_power_loss(&self) -> Data {

@@ -26,13 +26,12 @@ struct KeyHistory {
 impl RevivalOracle {
     /// Returns a violation for each token whose key has reappeared, unless `may_come_back` allows
     /// that for the token. `keys` lists the current keys of all servers, as (server, lock name,
-    /// token). `use_restore` excuses one key that has reappeared, if a confirmed round of that token
-    /// still has a restore left.
+    /// token). `excuse` is called once for each key that has reappeared, with its server and token.
     pub(super) fn find_revived_keys(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
         may_come_back: impl Fn(&str) -> bool,
-        use_restore: impl Fn(&str) -> bool,
+        excuse: impl Fn(usize, &str) -> bool,
     ) -> Vec<String> {
         let mut present: BTreeMap<String, BTreeSet<KeyLocation>> = BTreeMap::new();
         for (server, lock, owner) in keys {
@@ -47,7 +46,7 @@ impl RevivalOracle {
             let is_over = !may_come_back(owner);
             if is_over
                 && known.was_over
-                && let Some((server, lock)) = revived.find(|_| !use_restore(owner))
+                && let Some((server, lock)) = revived.find(|(server, _)| !excuse(*server, owner))
             {
                 violations.push(format!(
                     "server {server} has {lock} of {owner} again, whose lease is over"
