@@ -17,6 +17,8 @@ export MISSING=99
 
 seed=${DEEP_SEED:-$(perl -e 'print int rand 2**32')}
 export PROPTEST_RNG_SEED="$seed" REDLOCK_TEST_SEED="$seed" SIM_FROM="$seed"
+# As in .ci/run, whose build the parts then reuse.
+export CARGO_INCREMENTAL=0
 
 # Fields: name, estimated minutes on two cores, inputs (see `inputs`), command. Sorted by minutes. These checks are too long
 # for this list: `make mutants`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.

@@ -14,6 +14,9 @@ set -eu
 MINUTES=30
 CHAOS_SECONDS=60
 
+# As in .ci/run, whose build this script then reuses.
+export CARGO_INCREMENTAL=0
+
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 logs=$here/target/matrix
 document=$here/docs/servers.md
