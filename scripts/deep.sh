@@ -24,26 +24,26 @@ export CARGO_INCREMENTAL=0
 # for this list: `make mutants`, `make sim SEEDS=100000`, `make matrix` and `make platforms` for all platforms.
 parts() {
     cat <<'END'
-alerts       1  pages sh scripts/alerts.sh
 deny         1  today sh scripts/deny.sh
-stores       4  pages sh scripts/stores.sh
-recovery     4  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
-features     4  pages make features
-counts       4  code  valgrind --version || exit $MISSING; make counts
+alerts       2  pages sh scripts/alerts.sh
+stores       3  pages sh scripts/stores.sh
+recovery     3  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+features     3  pages make features
 shop         5  pages make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  code  make schedules
 fuzz         5  code  make fuzz
-platforms    5  code  sh scripts/platforms.sh musl
-planted      8  pages make planted
 serve        6  code  SERVE_ROUNDS=20 make test ARGS='--test server random_holders'
-simulation   6  code  make sim SEEDS=2000
-image        6  pages sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
+platforms    7  code  sh scripts/platforms.sh musl
+image        7  pages sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
+planted      8  pages make planted
 docker       8  pages make docker-test
-maintenance  10 pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
-histories    10 pages make histories
+maintenance  8  pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+counts       10 code  valgrind --version || exit $MISSING; make counts
 newest       10 today sh scripts/newest.sh --test contract --test tool
-sim-bugs     10 code  make sim-bugs
+simulation   12 code  make sim SEEDS=2000
 released     14 code  make released
+sim-bugs     16 code  make sim-bugs
+histories    17 pages make histories
 model        45 proto make model
 END
 }
