@@ -27,8 +27,8 @@ parts() {
 deny         1  today sh scripts/deny.sh
 alerts       2  pages sh scripts/alerts.sh
 stores       3  pages sh scripts/stores.sh
-recovery     3  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 features     3  pages make features
+recovery     4  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 shop         5  pages make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  code  make schedules
 fuzz         5  code  make fuzz
@@ -37,7 +37,7 @@ platforms    7  code  sh scripts/platforms.sh musl
 image        7  pages sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
 planted      8  pages make planted
 docker       8  pages make docker-test
-maintenance  8  pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
+maintenance  10 pages make tool && bash scripts/maintenance.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 counts       10 code  valgrind --version || exit $MISSING; make counts
 newest       10 today sh scripts/newest.sh --test contract --test tool
 simulation   12 code  make sim SEEDS=2000
