@@ -386,7 +386,7 @@ impl SimServer {
         self.with(|server| server.is_replica())
     }
 
-    /// Whether the server's ACL lets a release fail, but not the `SET` of a restore.
+    /// Whether the server's ACL denies `GET`, which the release script needs.
     pub(super) fn refuses_releases(&self) -> bool {
         self.with(|server| {
             let mut users = server.settings_mut().users.values();

@@ -26,7 +26,7 @@ struct KeyHistory {
 impl RevivalOracle {
     /// Returns a violation for each token whose key has reappeared, unless `may_come_back` allows
     /// that for the token. `keys` lists the current keys of all servers, as (server, lock name,
-    /// token). `excuse` is called once for each key that has reappeared, with its server and token.
+    /// token). `excuse` gets the server and token of such a key, and returns whether to accept it.
     pub(super) fn find_revived_keys(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
