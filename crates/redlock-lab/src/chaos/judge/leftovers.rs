@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use redlock_testing::history::{LeftKey, Verdict, check_left_keys};
+use redlock_testing::{ClockStep, Nemesis};
 
 use super::super::client_processes;
 use super::super::plan::FaultAction;
@@ -65,7 +66,26 @@ fn is_leftover_excused(
         let blocks = |fault| applied.action == FaultAction::Client { client, fault };
         (blocks(ClientFault::Pause) || blocks(ClientFault::Cut)) && fault_overlaps(applied, unheld)
     });
-    was_node_faulty(log, guarantees, node, unheld) || was_blocked || log.is_owner_killed(value)
+    // After a forward step, an attempt keeps its keys on all nodes until its delayed grants count.
+    let was_delayed = log.faults.iter().any(|applied| match &applied.action {
+        FaultAction::Node {
+            node,
+            nemesis:
+                nemesis @ Nemesis::ClockStep {
+                    step: ClockStep::Forward(_),
+                },
+        } => {
+            let recovery = guarantees.recovery_time(*node, nemesis).unwrap_or_default();
+            (applied.at..applied.applied_at + nanos(recovery)).contains(&unheld.start)
+        }
+        FaultAction::Node { .. } | FaultAction::Client { .. } | FaultAction::Command { .. } => {
+            false
+        }
+    });
+    was_node_faulty(log, guarantees, node, unheld)
+        || was_blocked
+        || was_delayed
+        || log.is_owner_killed(value)
 }
 
 /// Whether a fault may have kept clients from reaching `node` during `time`.

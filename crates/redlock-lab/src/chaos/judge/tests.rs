@@ -696,3 +696,34 @@ fn only_lost_locks_needs_a_hold_that_outlasts_its_restart() {
         assert_eq!(untested.contains("every hold"), is_untested, "{untested}");
     }
 }
+
+/// An attempt keeps its key on the first node while the grants of the other two are delayed.
+#[test]
+fn a_forward_clock_step_excuses_an_unheld_key_only_during_its_recovery() {
+    for (seen_from, is_left_at_end, leaks) in [
+        (9_000, false, 1),
+        (11_000, false, 0),
+        (11_000, true, 1),
+        (17_000, false, 1),
+    ] {
+        let mut log = run(1);
+        for victim in [1, 2] {
+            let step = ClockStep::Forward(Duration::from_secs(40));
+            hit(
+                &mut log,
+                node(victim, Nemesis::ClockStep { step }),
+                10_000,
+                10_000,
+            );
+        }
+        for time in [seen_from, seen_from + 2_000] {
+            log.handle_observed_key(0, "a".to_owned(), "client-0.1:1".to_owned(), at(time));
+        }
+        log.leftover_keys
+            .extend(is_left_at_end.then(|| history::LeftKey {
+                node: "0".to_owned(),
+                resource: "a".to_owned(),
+            }));
+        assert_eq!(wrong(&log).len(), leaks, "{seen_from} {is_left_at_end}");
+    }
+}
