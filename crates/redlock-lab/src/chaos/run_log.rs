@@ -246,6 +246,13 @@ impl RunLog {
         self.clients.iter().flat_map(|client| &client.holds)
     }
 
+    /// Returns the time of each lost lease. Like gaps, losses count from the fault phase on.
+    pub(crate) fn loss_times(&self) -> impl Iterator<Item = u64> {
+        let clients = self.clients.iter();
+        let losses = clients.flat_map(|client| client.losses_since(self.began_at));
+        losses.map(|(at, _)| at)
+    }
+
     /// Records a client's event, received at `now`.
     pub(crate) fn handle_event(&mut self, client: usize, life: usize, event: Event, now: u64) {
         let Event { at, what } = event;
@@ -619,15 +626,16 @@ impl ClientLog {
         hold.effective_end().min(killed_at.unwrap_or(u64::MAX))
     }
 
-    /// Returns the time and the reason of each lost lease.
-    pub(crate) fn losses(&self) -> impl Iterator<Item = (u64, &str)> {
+    /// Returns the time and the reason of each lease that was lost from `start` on.
+    pub(crate) fn losses_since(&self, start: u64) -> impl Iterator<Item = (u64, &str)> {
         let locks = self.holds.iter().filter(|hold| hold.resource_index == 0);
         let of_workload = locks.filter_map(|hold| match &hold.end {
             HoldEnd::Lost { at, why } => Some((*at, why.as_str())),
             HoldEnd::Open | HoldEnd::Released { .. } => None,
         });
         let standing = self.standing_losses.iter();
-        of_workload.chain(standing.map(|(at, why)| (*at, why.as_str())))
+        let losses = of_workload.chain(standing.map(|(at, why)| (*at, why.as_str())));
+        losses.filter(move |(at, _)| start <= *at)
     }
 
     pub(crate) fn want_periods(&self) -> impl Iterator<Item = WantPeriod> {

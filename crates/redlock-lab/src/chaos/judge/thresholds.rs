@@ -9,7 +9,7 @@ use std::time::Duration;
 use redlock_console::output;
 
 use super::super::format_occurrences;
-use super::super::run_log::{ClientLog, RunLog};
+use super::super::run_log::RunLog;
 use super::super::scenario::Scenario;
 use super::super::standing_lock::HOLDER;
 use super::{Availability, Judgement, LockFigures, nanos};
@@ -150,11 +150,10 @@ impl<'a> Figures<'a> {
         let availability = Availability::until(end, log);
         let unavailable = (1.0 - availability.share) * end.saturating_sub(log.began_at) as f64;
         let length = nanos(scenario.duration).max(log.ended_at - log.began_at);
-        let losses = log.clients.iter().flat_map(ClientLog::losses);
         Self {
             share: (1.0 - unavailable / length as f64) * 100.0,
             gap: availability.longest_gap(),
-            losses: losses.filter(|(at, _)| *at < end).count(),
+            losses: log.loss_times().filter(|at| *at < end).count(),
             service_gap: service
                 .iter()
                 .map(|one| (one.longest_gap_until(end), one.lock.as_str()))

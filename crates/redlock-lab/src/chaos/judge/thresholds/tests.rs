@@ -213,3 +213,14 @@ fn max_lost_leases_warns_if_the_holder_of_the_standing_lock_was_killed() {
     log.clients[0].kill_times = vec![Some(at(1_000)), None];
     assert!(judged(&log, &max_lost_leases(0)).caveats[0].contains("killed client 0"));
 }
+
+#[test]
+fn max_lost_leases_ignores_a_loss_while_the_service_starts() {
+    for (lost_at, expected) in [(4_999, true), (5_000, false)] {
+        let mut log = run(1);
+        log.began_at = at(5_000);
+        let why = "expired".to_owned();
+        say(&mut log, 0, lost_at, EventKind::StandingLost { why });
+        assert_eq!(passes(&log, &max_lost_leases(0)), expected, "{lost_at}");
+    }
+}

@@ -238,7 +238,7 @@ impl Timeline<'_> {
         self.draw_shaded_columns("waiting", &waiting, height / 2.0 - 1.5, 3.0);
         self.draw_shaded_columns("holding", &holding, 0.0, height);
         self.draw_client_faults(client, height);
-        for (at, why) in log.losses() {
+        for (at, why) in log.losses_since(data.log.began_at) {
             let title = format!("lost at {:.1} s: {why}", data.seconds_since_start(at));
             self.draw_instant_marker("lost", at, height, &title);
         }
