@@ -154,10 +154,20 @@ async fn forward_output(output: ChildStderr, source: Source, events: mpsc::Sende
         }
         let line = OutputLine {
             at: clock::now(),
-            // The URLs in `REDLOCK_NODES` may contain passwords.
-            text: mask_logins_in_output(String::from_utf8_lossy(&bytes).trim_end()),
+            text: to_plain_text(&bytes),
         };
         // An error means that the run is over. The pipe is still drained, so that no writer blocks.
         let _ = events.send(ServiceEvent::Output { source, line }).await;
     }
 }
+
+/// Returns a line of output without escape sequences, control characters other than tabs, and the
+/// passwords that the URLs in `REDLOCK_NODES` may contain.
+fn to_plain_text(line: &[u8]) -> String {
+    let text = anstream::adapter::strip_str(&String::from_utf8_lossy(line)).to_string();
+    let text = text.replace(|c: char| c.is_control() && c != '\t', " ");
+    mask_logins_in_output(text.trim_end())
+}
+
+#[cfg(test)]
+mod tests;
