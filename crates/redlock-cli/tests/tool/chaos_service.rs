@@ -208,7 +208,7 @@ exec redlock run --wait 10m lock:x -- true
 #[test]
 fn a_service_whose_lock_stops_changing_hands_fails_the_run_as_stalled() {
     let scene = scenario(
-        "duration = '2s'\nrecovery = '6s'\nclients = 1\nnodes = 3\n[settings]\nnode_timeout = '2s'\n\
+        "duration = '2s'\nrecovery = '3s'\nclients = 1\nnodes = 3\n[settings]\nnode_timeout = '2s'\n\
          [[fault]]\nnemesis = 'command'\nnodes = 1\n\
          run = 'true'\nundo = 'until [ -e leaked ]; do sleep 0.1; done'\nfor = '10ms'\n",
     );
@@ -216,7 +216,7 @@ fn a_service_whose_lock_stops_changing_hands_fails_the_run_as_stalled() {
     let options = "--json --scenario mine.toml --max-service-gap 5s --report . -- sh service.sh";
     let expected = json!({
         "violations": [{ "kind": "stalled" }],
-        "wrong": ["lock:x has not changed hands…instance 0 still holds it…", "…--max-service-gap of 5s"],
+        "wrong": ["lock:x has not changed hands…instance 0 still holds it…longer than 6s", "…--max-service-gap of 5s"],
         "service": { "locks": [{ "lock": "lock:x", "hits": 0 }] },
     });
     let chaos = start(&scene, options);

@@ -85,11 +85,11 @@ fn working_service_ends_the_recovery_period_on_time() {
 fn leaked_guard_prolongs_the_recovery_period_and_is_a_stall() {
     let mut scene = Scene::new();
     scene.work(0..46_000);
-    scene.keep(46_000..60_000);
+    scene.keep(46_000..70_000);
     // The release at shutdown must not turn the stall into a normal hold that excuses itself.
-    scene.send(0, 61_000, "DEL a");
-    assert!(!scene.is_decided(55_000));
-    assert!(scene.is_decided(56_000));
+    scene.send(0, 71_000, "DEL a");
+    scene.finish();
+    assert_eq!(scene.log.ended_at, at(70_000));
     assert_eq!(scene.stalls(), [StallKind::Blocked]);
     // The tool's own client has waited for a free lock meanwhile.
     hold(&mut scene.log, 0, [47_000, 55_000, 55_010, 58_000], 1);
@@ -187,9 +187,10 @@ fn job_that_runs_in_rare_bursts_is_no_stall() {
 fn long_hold_is_no_stall_if_an_earlier_hold_lasted_as_long() {
     let mut scene = Scene::new();
     scene.work(0..5_000);
-    scene.keep(5_000..20_000);
-    scene.work(20_000..45_000);
-    scene.keep(45_000..60_000);
+    scene.keep(5_000..30_000);
+    scene.work(30_000..45_000);
+    scene.keep(45_000..70_000);
+    scene.finish();
     assert_eq!(scene.stalls(), []);
 }
 
@@ -339,4 +340,17 @@ fn deadlock_is_reported_even_if_the_work_was_completed_only_once() {
     scene.send(0, 43_110, "DEL a");
     scene.wait_for_each_other(45_000, 2_100);
     assert_eq!(scene.stalls(), [StallKind::Deadlock]);
+}
+
+#[test]
+fn first_long_batch_is_no_stall_with_or_without_a_waiter() {
+    for waits_until in [45_000, 64_000] {
+        let mut scene = Scene::new();
+        scene.work(0..45_000);
+        scene.keep(45_000..waits_until);
+        scene.work(64_000..70_000);
+        scene.finish();
+        assert_eq!(scene.stalls(), [], "{waits_until}");
+        assert_eq!(scene.log.ended_at, at(64_500));
+    }
 }
