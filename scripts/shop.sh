@@ -56,7 +56,7 @@ mistakes() {
     most=$(((seeds * 4 + 4) / 5))
     for variant in $variants; do
         case $variant in
-            correct) expect correct '^CLEAN' "$seeds" ;;
+            correct) expect correct '^CLEAN.*no bug of your service' "$seeds" ;;
             ends-on-*) expect "$variant" 'repeatedly, but stopped' $most ;;
             leaks-guard) expect "$variant" 'has not changed hands' $most ;;
             opposite-order) expect "$variant" 'deadlock at' $most ;;

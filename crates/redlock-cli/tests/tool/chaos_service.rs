@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::chaos::{CHAOS, reports, start};
 use crate::processes::{await_end, is_stopped};
-use crate::support::{Scene, assert_like, eventually};
+use crate::support::{Scene, assert_fits, assert_like, eventually};
 
 /// A scene with this scenario. The tool's own client mostly rests, because the service is the
 /// subject.
@@ -123,11 +123,16 @@ fn a_clean_verdict_warns_of_a_lock_that_was_not_acquired_after_the_faults() {
     let service = "redlock run --wait 1m lock:x -- sh -c 'until [ -e go ]; do sleep 0.1; done'; \
                    sleep 1; touch done; exec sleep 600";
     scene.write("service.sh", service);
-    let ended = start(&scene, "--scenario mine.toml -- sh service.sh").finish();
-    ended.prints(
-        0,
-        "…not measured…CLEAN: …, but the service never acquired lock:x after the faults…",
-    );
+    let options = "--scenario mine.toml --seed 1 --seeds 2 --check 'rm go done' --report .";
+    let ended = scene
+        .shell(&format!("{CHAOS} {options} -- sh service.sh"))
+        .finish();
+    let warning = "the service never acquired lock:x after the faults…";
+    let verdict = "CLEAN: …, but see the warnings about your service above…";
+    ended.prints(0, &format!("…not measured…warnings:…{warning}{verdict}"));
+    let report = serde_json::from_str(&scene.read("report.json")).unwrap();
+    let warnings = [warning, &format!("with seed 1, {warning}")];
+    assert_fits(&report, &json!({ "warnings": warnings }));
 }
 
 /// The bug: the faults were over before a slow service had started.

@@ -152,12 +152,16 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub(super) start_timeout: Option<Duration>,
     /// Declare that your service may run out of work. Otherwise a run is inconclusive if running
-    /// instances stop asking for their locks.
+    /// instances stop asking for their locks, and warns if single instances stop, or exit during
+    /// a fault.
     #[arg(long)]
     pub(super) finite_work: bool,
     /// Overrides how the scenario's store uses fencing tokens.
     #[arg(skip)]
     pub(super) stamping: Option<Stamping>,
+    /// The warnings about the service from the earlier runs of `--seeds`.
+    #[arg(skip)]
+    pub(super) earlier_warnings: Vec<String>,
     /// The command that starts your service. Client faults hit its instances, including their child
     /// processes. The run fails if an instance exits with a code other than 0. At the end, each
     /// instance gets SIGTERM.

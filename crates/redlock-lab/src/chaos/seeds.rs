@@ -21,6 +21,7 @@ pub(super) async fn run_seeds(mut args: Args, count: u64, report: Report) -> Res
         let seed = first.wrapping_add(number);
         args.seed = Some(seed);
         report.notice(format_args!("run {} of {count}, seed {seed}:", number + 1));
+        args.earlier_warnings.clone_from(&summary.warnings);
         let run = super::run_once(&args, report, |data| {
             summary.add(data);
             Ok(())
@@ -50,6 +51,8 @@ struct Summary {
     runs: Vec<Value>,
     /// The same as text, with a line for each run.
     lines: String,
+    /// The warnings about the service from the runs so far, each with its seed.
+    warnings: Vec<String>,
     last_text: String,
     last_json: Value,
 }
@@ -67,6 +70,10 @@ impl Summary {
             let _ = write!(self.lines, "; {overlaps}");
         }
         self.lines.push('\n');
+        for warning in data.judgement.own_service_warnings() {
+            self.warnings
+                .push(format!("with seed {}, {warning}", data.run.seed));
+        }
     }
 
     fn print(mut self, args: &Args, count: u64) -> Result<(), Failure> {

@@ -175,6 +175,17 @@ impl<'a> Usage<'a> {
             .any(|hold| instances[hold.instance].exited_at.is_none())
     }
 
+    /// Whether all users of these locks have [exited in a fault](has_exited_in_fault).
+    pub(super) fn have_all_exited_in_faults(&self, log: &RunLog, guarantees: &Guarantees) -> bool {
+        let mut users = self.users().into_iter();
+        users.all(|user| has_exited_in_fault(user, log, guarantees))
+    }
+
+    /// Returns the instances that have held these locks.
+    pub(super) fn users(&self) -> BTreeSet<usize> {
+        self.holds.iter().map(|hold| hold.instance).collect()
+    }
+
     /// Returns the name of the only lock, or else of the group.
     pub(super) fn name(&self) -> String {
         let first = self.holds.first().map_or("", |hold| &hold.lock);
@@ -196,6 +207,31 @@ impl<'a> Usage<'a> {
     fn released(&self) -> impl Iterator<Item = &ObservedHold> {
         self.certain.iter().copied().filter(|hold| hold.is_released)
     }
+}
+
+/// Whether an instance has exited while a fault kept it from locking, or just afterwards. Such an exit
+/// is no sign of finished work, even with the code 0.
+pub(super) fn has_exited_in_fault(instance: usize, log: &RunLog, guarantees: &Guarantees) -> bool {
+    let Some(exited_at) = log.service.instances[instance].exited_at else {
+        return false;
+    };
+    let own = log.clients.len() + instance;
+    let mut failed_nodes = BTreeSet::new();
+    for applied in &log.faults {
+        let end = applied.healed_at.unwrap_or(exited_at) + nanos(BACKLOG_TIME);
+        match &applied.action {
+            _ if !(applied.at..end).contains(&exited_at) => {}
+            FaultAction::Client { client, .. } if *client == own => return true,
+            FaultAction::Node { node, .. } => {
+                failed_nodes.insert(node);
+            }
+            FaultAction::Client { .. } | FaultAction::Command { .. } => {}
+        }
+    }
+    // Not every fault of a node takes its vote from this instance.
+    let with_quorum = guarantees.healthy_periods(log, own);
+    failed_nodes.len() > guarantees.nodes - guarantees.quorum
+        && !with_quorum.iter().any(|period| period.contains(&exited_at))
 }
 
 pub(super) fn length_of(period: &Range<u64>) -> Duration {

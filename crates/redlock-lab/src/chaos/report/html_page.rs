@@ -160,11 +160,9 @@ fn failures_section(data: ReportData<'_>) -> String {
     if let Some(advice) = judgement.advice() {
         let _ = write!(details, "<p class=\"advice\">{advice}</p>");
     }
-    let mut warnings = Vec::from_iter(judgement.warning());
-    warnings.extend_from_slice(&judgement.caveats);
     section("wrong", "What failed", &judgement.failures, &details)
         + &section("untested", "What was not tested", &judgement.untested, "")
-        + &section("untested", "Warning", &warnings, "")
+        + &section("untested", "Warning", &judgement.warnings(), "")
 }
 
 /// Renders the table of clients that could not acquire a lock.

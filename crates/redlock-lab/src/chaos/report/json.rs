@@ -53,6 +53,7 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
         },
         "untested": judgement.untested,
         "wrong": judgement.failures,
+        "warnings": judgement.warnings(),
         "violations": violations,
         "excused": violations_as_json(data, &judgement.excused),
         "scenario": run.scenario.name,

@@ -99,9 +99,10 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         text.push_str("  long waits for a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
-    if !judgement.caveats.is_empty() {
+    let warnings = judgement.warnings();
+    if !warnings.is_empty() {
         text.push_str("  warnings:\n");
-        write_bullet_list(&mut text, "   ", &judgement.caveats, FAILURES_SHOWN);
+        write_bullet_list(&mut text, "   ", &warnings, FAILURES_SHOWN);
     }
     text.push_str(&describe_verdict(data));
     if let Some(overlaps) = &judgement.overlaps {
@@ -137,8 +138,8 @@ fn describe_verdict(data: ReportData<'_>) -> String {
     match judgement.verdict() {
         RunVerdict::Clean => {
             let mut text = "CLEAN: no guarantee of the lock was violated".to_owned();
-            if let Some(warning) = judgement.warning() {
-                let _ = write!(text, ", but {warning}");
+            if !judgement.service_warnings().is_empty() {
+                text.push_str(", but see the warnings about your service above");
             } else if !log.service.instances.is_empty() {
                 text.push_str(", and no bug of your service was found");
             }

@@ -10,13 +10,13 @@ use crate::chaos::scenario::ClientFault;
 use crate::chaos::service::locks::{ObservedLocks, tests as monitor};
 use crate::chaos::service::log::InstanceLog;
 
-struct Scene {
-    log: RunLog,
-    scenario: Scenario,
+pub(crate) struct Scene {
+    pub(crate) log: RunLog,
+    pub(crate) scenario: Scenario,
 }
 
 impl Scene {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut log = run(1);
         log.service.locks = ObservedLocks::new(1);
         for name in ["first", "second"] {
@@ -55,7 +55,7 @@ impl Scene {
     }
 
     /// The first instance acquires `a` and keeps it, while the second polls.
-    fn keep(&mut self, period: Range<u64>) {
+    pub(crate) fn keep(&mut self, period: Range<u64>) {
         self.ask(0, "a", period.start);
         for time in period.step_by(1000) {
             self.ask(1, "a", time);
@@ -67,7 +67,7 @@ impl Scene {
         stalls.iter().map(|stall| stall.kind).collect()
     }
 
-    fn is_decided(&self, time: u64) -> bool {
+    pub(crate) fn is_decided(&self, time: u64) -> bool {
         is_recovery_decided(&self.log, &promise(), &self.scenario, at(time))
     }
 }
@@ -214,7 +214,7 @@ fn deadlock_is_reported_only_for_a_wait_cycle_while_no_fault_is_active() {
 
 impl Scene {
     /// An instance holds a lock for a period, and releases it.
-    fn hold(&mut self, instance: usize, lock: &str, period: Range<u64>) {
+    pub(crate) fn hold(&mut self, instance: usize, lock: &str, period: Range<u64>) {
         self.ask(instance, lock, period.start);
         self.send(instance, period.end, &format!("DEL {lock}"));
     }

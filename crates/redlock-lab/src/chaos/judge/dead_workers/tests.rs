@@ -1,0 +1,98 @@
+//! The made-up runs of the search for stalls. Times are milliseconds.
+
+use std::time::Duration;
+
+use redlock_testing::Nemesis;
+
+use super::super::stalls::tests::Scene;
+use super::super::tests::{at, hit, node, promise};
+use super::super::{Judgement, judge_run};
+use crate::chaos::plan::FaultAction;
+use crate::chaos::scenario::ClientFault;
+
+/// Two instances take turns at one lock, each at this interval, and until its entry in `ends`.
+fn workers(interval: u64, ends: [u64; 2]) -> Scene {
+    let mut scene = Scene::new();
+    for (turn, time) in (0..60_000).step_by(interval as usize / 2).enumerate() {
+        if time < ends[turn % 2] {
+            scene.hold(turn % 2, "a", time..time + 5);
+        }
+    }
+    scene
+}
+
+fn cut_off(instance: usize) -> FaultAction {
+    FaultAction::Client {
+        client: instance + 1,
+        fault: ClientFault::Cut,
+    }
+}
+
+/// Checks how each warning begins, and that the service has neither failed nor stalled.
+#[track_caller]
+fn assert_warnings(scene: &Scene, expected: &[&str]) -> Judgement {
+    let judgement = judge_run(&scene.log, &promise(), &scene.scenario);
+    assert!(judgement.failures.is_empty() && judgement.stalls.is_empty());
+    let warnings = judgement.service_warnings();
+    assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+    for (warning, expected) in warnings.iter().zip(expected) {
+        assert!(warning.starts_with(expected), "{warning}");
+    }
+    judgement
+}
+
+#[test]
+fn a_gap_lasts_to_the_end_only_if_all_users_have_exited_in_a_fault() {
+    let hang = |victim| node(victim, Nemesis::Pause);
+    let both = &[
+        "first exited during a fault",
+        "second exited during a fault",
+    ][..];
+    for (faults, exited_at, is_finite, warnings, gap) in [
+        ([cut_off(0), cut_off(1)], 17_000, false, both, 45_500),
+        ([hang(0), hang(1)], 17_000, false, both, 45_500),
+        ([cut_off(0), cut_off(1)], 17_000, true, &[], 500),
+        ([cut_off(0), cut_off(1)], 22_000, false, &[], 500),
+        ([cut_off(0), hang(1)], 17_000, false, &[], 500),
+    ] {
+        let mut scene = workers(1_000, [15_000; 2]);
+        scene.scenario.has_finite_work = is_finite;
+        for fault in faults {
+            hit(&mut scene.log, fault, 15_000, 21_000);
+        }
+        for instance in &mut scene.log.service.instances {
+            instance.exited_at = Some(at(exited_at));
+        }
+        let figures = &assert_warnings(&scene, warnings).service_locks[0];
+        assert_eq!(figures.longest_gap, Some(Duration::from_millis(gap)));
+    }
+}
+
+#[test]
+fn a_worker_that_stops_beside_another_is_named_unless_it_has_finished() {
+    let mut scene = workers(1_000, [60_000, 20_000]);
+    assert_warnings(&scene, &["second has asked for no lock since 19.5 s"]);
+    assert!(scene.is_decided(50_000));
+    scene.log.service.instances[1].exited_at = Some(at(21_000));
+    assert_warnings(&scene, &[]);
+    hit(&mut scene.log, cut_off(1), 20_000, 25_000);
+    assert_warnings(&scene, &["second exited during a fault at 21.0 s"]);
+    scene.scenario.has_finite_work = true;
+    assert_warnings(&scene, &[]);
+}
+
+#[test]
+fn an_instance_that_never_asks_for_a_lock_is_named() {
+    assert_warnings(&workers(1_000, [60_000, 0]), &["second never asked"]);
+}
+
+#[test]
+fn a_standby_and_a_slow_worker_get_no_warning() {
+    let mut scene = Scene::new();
+    scene.keep(0..60_000);
+    assert_warnings(&scene, &[]);
+    // The second instance locks at 37.5 s, and would again at 52.5 s.
+    let mut scene = workers(15_000, [50_000; 2]);
+    scene.log.ended_at = at(50_000);
+    assert_warnings(&scene, &[]);
+}
