@@ -60,7 +60,11 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
         // A run without contention has not tested mutual exclusion. Runs that increment the shared
         // counter are exempt, because they are judged by the counter's value. So are runs whose
         // subject is a service.
-        untested.push("no two clients ever contended for a lock".to_owned());
+        untested.push(
+            "no two clients ever contended for a lock; use more --clients, or give the scenario's \
+             [work] fewer resources, a longer hold or a shorter rest"
+                .to_owned(),
+        );
     }
     untested
 }
