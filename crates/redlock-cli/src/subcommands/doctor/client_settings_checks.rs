@@ -58,8 +58,9 @@ fn clock_rate_findings(nodes: &[SurveyedNode], settings: &Settings) -> Vec<Findi
                     rate.ppm / 1e4,
                     allowed_ppm / 1e4
                 ),
-                "Check whether NTP is slewing the clock of this machine or of the node. To cover \
-                 chrony's default slew rate, set clock_drift_factor to 0.09.",
+                "Check whether NTP is slewing the clock of this machine or of the node. Limit \
+                 chrony's maxslewrate, or cover its default with a clock_drift_factor of 0.09. A clock \
+                 that drifts by more than that must be repaired.",
             )
         })
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redlock_console::output::{setting, short};
-use redlock_quorum::Settings;
+use redlock_quorum::{ClockRate, Settings};
 
 use super::findings::{Finding, problem};
 use crate::node_report::SurveyedNode;
@@ -12,6 +12,14 @@ use crate::node_report::SurveyedNode;
 /// jump (stepping). NTP corrects such an offset within minutes to hours. By default, chrony changes
 /// the clock's rate by up to 8 %, and ntpd by 0.05 %.
 const SLEWABLE_OFFSET_MAX: Duration = Duration::from_secs(2);
+
+/// The uncertainty up to which every clock rate is shown: a tenth of the default `clock_drift_factor`.
+const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
+
+/// Whether a measured rate says anything. Across a network, only a rate that exceeds its uncertainty does.
+pub(super) fn is_rate_meaningful(rate: &ClockRate) -> bool {
+    rate.uncertainty_ppm <= UNCERTAINTY_MAX_PPM.max(rate.ppm.abs())
+}
 
 /// Returns the findings about clock offsets. `skew` is how far the local clock is from the nodes'
 /// clocks. It is `None` unless the skew prevents acquiring a lock.
