@@ -59,6 +59,21 @@ tests:
           - exp_labels: { severity: critical, outcome: no quorum, instance: cut off }
             exp_annotations: { summary: "Clients on cut off cannot acquire locks, because they have no quorum" }
 
+  - name: nodes that keep stalling, rare failures, and an outage of five minutes
+    interval: 1m
+    input_series:
+      - { series: 'redlock_attempts_total{outcome="no quorum", instance="stalls"}', values: 0+12x12 }
+      - { series: 'redlock_attempts_total{outcome="won", instance="stalls"}', values: 0+88x12 }
+      - { series: 'redlock_attempts_total{outcome="no quorum", instance="rare"}', values: 0+1x12 }
+      - { series: 'redlock_attempts_total{outcome="contended", instance="rare"}', values: 0+99x12 }
+      - { series: 'redlock_attempts_total{outcome="no quorum", instance="outage"}', values: 0x6 100+100x4 500 }
+    alert_rule_test:
+      - alertname: RedlockAttemptsFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, outcome: no quorum, instance: stalls }
+            exp_annotations: { summary: "On stalls, 12% of the lock attempts get no quorum" }
+
   - name: one node is lost, and then another one
     interval: 1m
     input_series:
