@@ -61,10 +61,59 @@ fn tune_write_saves_proposals_keeps_comments_and_refuses_invalid_settings() {
         "clock_drift_floor = \"2ms\" # ours\n…clock_drift_factor = 0.01\n…# The end.\n",
     );
     // Nothing is written if the resulting settings would be invalid.
-    let before = "ttl = \"10m\"\nmax_ttl = \"10m\"\nmin_validity = \"5m\"\n";
+    let before =
+        "ttl = \"10m\"\nmax_ttl = \"10m\"\nmin_validity = \"599s\"\nclock_drift_factor = 0.0\n";
     scene.write("redlock.toml", before);
     scene.run(&write).tells(78, "…min_validity…");
     assert_eq!(scene.read("redlock.toml"), before);
+}
+
+/// The bug: verdicts about overriding values lowered the file's own, or made the file invalid.
+#[test]
+fn tune_write_keeps_the_values_of_the_file_that_are_overridden() {
+    let scene = Scene::new(3);
+    let write = format!("{TUNE} --write=redlock.toml");
+    scene.write("redlock.toml", "clock_drift_factor = 0.09\nquorum = 3\n");
+    let ended = scene.run(&format!("{write} --set=clock_drift_factor=0"));
+    ended.tells(0, "…clock_drift_factor is not written…");
+    // Only the environment has nodes, so the quorum was judged by the right ones.
+    assert_like(
+        &scene.read("redlock.toml"),
+        "clock_drift_factor = 0.09\nquorum = 2\n…",
+    );
+    let nodes = [1, 2, 3, 4, 5].map(|node| format!("redis://node-{node}.invalid"));
+    let before = format!("nodes = {nodes:?}\nquorum = 3\n");
+    scene.write("redlock.toml", &before);
+    scene.run(&write).tells(0, "…quorum is not written…");
+    assert_like(&scene.read("redlock.toml"), &format!("{before}…"));
+    // The TTL is short only for the overriding timeout.
+    let before = "ttl = '5s'\nnode_timeout = '100ms'\n";
+    scene.write("redlock.toml", before);
+    let ended = scene.run(&format!("{write} --set=node_timeout=2s"));
+    ended.tells(0, "…ttl is not written…");
+}
+
+/// A larger drift leaves too little of the file's TTL, but enough of the TTL that overrides it.
+#[test]
+fn tune_write_refuses_a_file_that_would_be_valid_only_with_its_overrides() {
+    let scene = Scene::new(1);
+    let before = "ttl = '10s'\nmin_validity = '9990ms'\nclock_drift_factor = 0.0\n";
+    scene.write("redlock.toml", before);
+    let ended = scene.run(&format!("{TUNE} --write=redlock.toml --set=ttl=20s"));
+    ended.tells(78, "…min_validity…");
+    assert_eq!(scene.read("redlock.toml"), before);
+}
+
+/// The bug: a stall delayed the reads of a survey, but only the writes were counted.
+#[test]
+fn recurring_stalls_make_the_node_timeout_unsafe() {
+    let scene = Scene::new(1);
+    let mut tune = scene.start("tune --duration=5s --check --set=node_timeout=250ms");
+    while !tune.is_over() {
+        scene.redis(0, "CLIENT PAUSE 600");
+        std::thread::sleep(std::time::Duration::from_secs(1));
+    }
+    tune.finish().prints(1, "…replied too late…");
 }
 
 /// The bug: on nodes that are not durable, `max_ttl` was lowered to 20 s. The quarantine stayed the
@@ -131,18 +180,4 @@ fn unreachable_nodes_are_reported_and_proposals_need_a_quorum() {
     scene.kill(&[1]);
     let refused = "…Connection refused…Connection refused…";
     scene.run(TUNE).prints(69, "").tells(69, refused);
-}
-
-/// The bug: the timeouts of a distant node were lowered to suit the nodes that were up.
-#[test]
-fn no_timeout_is_lowered_while_a_node_is_unmeasured() {
-    let scene = Scene::new(3);
-    scene.kill(&[0]);
-    let timeouts = "node_timeout = \"30s\"\nconnect_timeout = \"10m\"\nttl = \"10m\"\n";
-    scene.write("redlock.toml", format!("{timeouts}max_ttl = \"10m\"\n"));
-    let tune = format!("redlock {TUNE} --write=redlock.toml");
-    let line = format!("exec env -u REDLOCK_NODE_TIMEOUT -u REDLOCK_CONNECT_TIMEOUT {tune}");
-    let ended = scene.shell(&line).finish();
-    ended.prints(0, "…was not measured…");
-    assert_like(&scene.read("redlock.toml"), &format!("{timeouts}…"));
 }

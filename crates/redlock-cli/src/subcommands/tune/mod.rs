@@ -1,5 +1,7 @@
 //! `redlock tune`: measures the nodes, and proposes settings.
 
+mod measurement;
+mod overrides;
 mod plot;
 mod proposals;
 mod result;
@@ -7,7 +9,6 @@ pub(crate) mod rules;
 mod settings_writer;
 mod warnings;
 
-use std::cell::RefCell;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,25 +16,16 @@ use std::time::Duration;
 use redlock_console::output::Format;
 use redlock_console::settings::{NodeArgs, after_help, checked, duration_of};
 use redlock_console::{Exit, Failure, Report};
-use redlock_quorum::{Redlock, SettingOrigin};
 
 use plot::Plot;
-use proposals::{Proposal, duration_setting};
+use proposals::Proposal;
+use rules::Verdict;
 pub(crate) use warnings::warnings;
-
-use crate::node_report::{self, SurveyedNode};
-use crate::progress;
 
 const DURATION_MIN: Duration = Duration::from_secs(1);
 /// Upper bound of `--duration`. Clock rates vary with temperature, so a longer measurement would
 /// not be more accurate.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
-/// The minimum connect timeout during the measurement, so that nodes that are too distant for the
-/// configured timeout are measured too.
-const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-/// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
-/// about sixty small requests.
-const PAUSE_BETWEEN_SURVEYS: Duration = Duration::from_millis(100);
 
 const ABOUT: &str = "\
 Measure the nodes and recommend settings
@@ -42,11 +34,11 @@ Run this on a host of your clients, so that it measures the same network. The co
 the latency of votes, by writing to a key of its own, and the clock drift of each node. For each \
 setting, it prints the current value, a proposal, the reason and the cost. It also compares the \
 possible quorum sizes. It proposes a change only if the current value is unsafe or wasteful, and \
-lowers no timeout while a node is unmeasured.
+never lowers the TTL or a timeout.
 
-The slowest few samples are ignored, so that a single pause does not change a proposal. A short \
-measurement therefore misses rare delays. Before you rely on the result, measure for longer and \
-while the nodes are under load.";
+A single pause does not change a proposal. If a node stalls twice for longer than node_timeout, \
+the proposal covers that. A short measurement therefore misses rare delays. Before you rely on \
+the result, measure for longer and while the nodes are under load.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -67,6 +59,7 @@ pub(crate) struct Args {
     duration: Duration,
     /// Read the settings from this file, and write the proposals back into it. This can change
     /// node_timeout, connect_timeout, ttl, max_ttl, clock_drift_factor, clock_drift_floor and quorum.
+    /// A value of the file that a variable or a flag overrides is not changed.
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
     /// Exit with code 1 if a current setting is unsafe or wasteful.
@@ -103,13 +96,11 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if let Some(path) = &write {
         settings_writer::check_writable_toml(path)?;
     }
-    let in_use = duration_setting(&settings, "connect_timeout");
-    let patient = builder
-        .clone()
-        .connect_timeout(in_use.max(CONNECT_TIMEOUT_MIN));
-    let patient = checked(patient)?;
-    let redlock = patient.connect().await;
-    let nodes = survey_repeatedly(&redlock, settings.node_timeout(), duration, report).await;
+    let redlock = measurement::patient_settings(builder.clone(), &settings)?
+        .connect()
+        .await;
+    let nodes =
+        measurement::survey_repeatedly(&redlock, settings.node_timeout(), duration, report).await;
     let Some(proposals) = proposals::propose(&settings, &nodes) else {
         let failures = nodes.iter().filter_map(|node| {
             Some(format!(
@@ -132,69 +123,18 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         let plot = Plot::new(&nodes, &proposals).as_svg();
         fs::write(path, plot).map_err(Failure::refused("write the plot"))?;
     }
+    let is_all_kept = proposals.iter().all(|it| it.verdict == Verdict::Keep);
     let new: Vec<_> = proposals
         .into_iter()
         .filter(Proposal::changes_value)
         .collect();
     if let Some(path) = write {
-        // Validate first: a proposal may conflict with a setting that is not tuned, such as
-        // `min_validity`.
-        let flag = |builder: redlock_quorum::RedlockBuilder, new: &Proposal| {
-            builder.flag(
-                "the proposal",
-                new.setting,
-                &new.proposed_value().to_string(),
-            )
-        };
-        checked(new.iter().fold(builder, flag))?;
-        settings_writer::write_proposals(&path, &new)?;
-        for Proposal {
-            setting, origin, ..
-        } in &new
-        {
-            if let SettingOrigin::Environment { .. } | SettingOrigin::Flag { .. } = origin {
-                report.notice(format!(
-                    "{setting} is also set by {origin}, which overrides the file"
-                ));
-            }
-        }
+        let writable = overrides::select_writable(&path, &new, builder, &settings, report)?;
+        settings_writer::write_proposals(&path, &writable)?;
     }
-    Ok(if check && !new.is_empty() {
+    Ok(if check && !is_all_kept {
         Exit::UNCLEAN
     } else {
         Exit::SUCCESS
     })
-}
-
-/// Surveys the nodes repeatedly for `duration`, and at least once.
-async fn survey_repeatedly(
-    redlock: &Redlock,
-    node_timeout: Duration,
-    duration: Duration,
-    report: Report,
-) -> Vec<SurveyedNode> {
-    let nodes = RefCell::new(Vec::new());
-    let survey = async || {
-        let surveys = redlock.survey().await;
-        node_report::add_surveys(&mut nodes.borrow_mut(), &surveys, node_timeout);
-    };
-    let measuring = async {
-        loop {
-            survey().await;
-            tokio::time::sleep(PAUSE_BETWEEN_SURVEYS).await;
-        }
-    };
-    let done = || {
-        let nodes = nodes.borrow();
-        let votes = nodes.iter().map(|node| node.vote_latency_samples().len());
-        format!("{} samples per node", votes.min().unwrap_or(0))
-    };
-    tokio::select! {
-        () = progress::show_bar_for(duration, report, done) => {}
-        () = measuring => {}
-    }
-    if nodes.borrow().is_empty() {
-        survey().await;
-    }
-    nodes.into_inner()
 }

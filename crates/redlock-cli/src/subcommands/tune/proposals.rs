@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redlock_console::output::{setting, short};
 use redlock_console::settings::value_of;
-use redlock_quorum::{SettingOrigin, Settings};
+use redlock_quorum::Settings;
 
 use super::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 use crate::node_report::SurveyedNode;
@@ -16,8 +16,6 @@ use crate::node_report::SurveyedNode;
 pub(super) struct Proposal {
     pub(super) setting: &'static str,
     pub(super) in_use: Value,
-    /// Where the current value was configured.
-    pub(super) origin: SettingOrigin,
     pub(super) verdict: Verdict<Value>,
     pub(super) reason: String,
     /// Describes the cost of the proposed value, or of the current value if it is kept.
@@ -34,7 +32,7 @@ pub(super) enum Value {
 
 impl Proposal {
     pub(super) fn changes_value(&self) -> bool {
-        self.verdict != Verdict::Keep
+        self.proposed_value() != self.in_use
     }
 
     pub(super) fn proposed_value(&self) -> Value {
@@ -53,36 +51,32 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let of_quorum = *medians.get(settings.quorum().saturating_sub(1))?;
     let (slowest, node) = nodes
         .iter()
-        .filter_map(|node| Some((rules::tail_latency(node.vote_latency_samples())?, node)))
+        .filter_map(|node| Some((node.vote_latency(50)?, node)))
         .max_by_key(|(latency, _)| *latency)?;
     let votes = node.vote_latency_samples().len();
     let vote = format!(
-        "a vote of {} takes up to {} ({votes} samples, ignoring the slowest {})",
+        "a vote of {} takes {} (the median of {votes} samples)",
         node.name,
         short(slowest),
-        rules::outliers_among(votes),
     );
     let apart = nodes
         .iter()
         .filter_map(min_rate_difference)
         .fold(0.0, f64::max);
-    let unmeasured = nodes
-        .iter()
-        .find(|node| node.vote_latency_samples().is_empty());
 
-    let mut proposals = Proposals {
-        settings,
-        unmeasured: unmeasured.map(|node| &*node.name),
-        list: Vec::new(),
-    };
+    let mut proposals = Proposals { list: Vec::new() };
     let in_use = settings.node_timeout();
-    let node_timeout = proposals.add_timeout(
-        (
-            "node_timeout",
-            in_use,
-            rules::judge_node_timeout(in_use, slowest),
-        ),
-        format!("{vote}; a vote that arrives after this timeout does not count"),
+    let verdict = nodes.iter().fold(
+        rules::judge_node_timeout(in_use, slowest),
+        |verdict, node| rules::cover_stalls(verdict, in_use, &node.slowest_replies),
+    );
+    let late: String = nodes
+        .iter()
+        .filter_map(|node| describe_late_replies(node, in_use))
+        .collect();
+    let node_timeout = proposals.add(
+        ("node_timeout", in_use, verdict),
+        format!("{vote}; {late}a vote that arrives after this timeout does not count"),
         |value| {
             format!(
                 "without a quorum, an attempt takes {} to fail",
@@ -91,7 +85,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         },
     );
     let in_use = duration_setting(settings, "connect_timeout");
-    proposals.add_timeout(
+    proposals.add(
         (
             "connect_timeout",
             in_use,
@@ -108,7 +102,7 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
     let in_use = settings.ttl();
     let shortest = rules::shortest_ttl(node_timeout, of_quorum);
     let verdict = rules::judge_ttl(in_use, shortest);
-    let ttl = proposals.add_timeout(
+    let ttl = proposals.add(
         ("ttl", in_use, verdict),
         ttl_reason(shortest, of_quorum, verdict),
         |value| ttl_cost(value, settings),
@@ -130,11 +124,13 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
             in_use,
             rules::judge_clock_drift_factor(in_use, apart),
         ),
-        format!(
-            "measured drift: {} %; clocks drift faster while NTP corrects them, and chrony's \
+        describe_uncovered_clock(settings, nodes).unwrap_or_else(|| {
+            format!(
+                "measured drift: {} %; clocks drift faster while NTP corrects them, and chrony's \
              default slew rate needs 0.09",
-            to_percent(apart)
-        ),
+                to_percent(apart)
+            )
+        }),
         |value| format!("each lease is shorter by {} %", to_percent(value)),
     );
     let in_use = duration_setting(settings, "clock_drift_floor");
@@ -164,6 +160,36 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
         |value| format!("a lock waits for the fastest {value} nodes"),
     );
     Some(proposals.list)
+}
+
+/// Names a clock whose drift exceeds both the current factor and every factor that could be proposed.
+fn describe_uncovered_clock(settings: &Settings, nodes: &[SurveyedNode]) -> Option<String> {
+    let covered = clock_drift_factor(settings).max(rules::DRIFT_FACTOR_MAX);
+    nodes.iter().find_map(|node| {
+        let apart = min_rate_difference(node).filter(|apart| *apart > covered)?;
+        Some(format!(
+            "the clocks of {} and of this machine drift apart by {} %, which no valid factor covers \
+             safely, so two clients can hold the same lock; repair the clock that is wrong",
+            node.name,
+            to_percent(apart)
+        ))
+    })
+}
+
+/// Describes a node's replies after `node_timeout`, as a clause that ends with a semicolon.
+fn describe_late_replies(node: &SurveyedNode, node_timeout: Duration) -> Option<String> {
+    let late = node
+        .slowest_replies
+        .iter()
+        .filter(|reply| **reply > node_timeout);
+    let name = &node.name;
+    let longest = short(*late.clone().max()?);
+    Some(match late.count() {
+        1 => format!(
+            "{name} once took {longest} to reply (a longer --duration shows if that recurs); "
+        ),
+        times => format!("{name} replied too late {times} times, after up to {longest}; "),
+    })
 }
 
 /// Explains the TTL by the rule that decided it. `shortest` is the TTL that the nodes need.
@@ -227,29 +253,11 @@ fn to_percent(share: f64) -> f64 {
     (share * 1e5).round() / 1e3
 }
 
-struct Proposals<'a> {
-    settings: &'a Settings,
-    /// The name of a node whose latency is unknown.
-    unmeasured: Option<&'a str>,
+struct Proposals {
     list: Vec<Proposal>,
 }
 
-impl Proposals<'_> {
-    /// Like [`add`](Self::add), for a setting that must cover the latency of the slowest node. It is
-    /// not lowered while a node is unmeasured, because that node may be the slowest.
-    fn add_timeout(
-        &mut self,
-        (setting, in_use, verdict): (&'static str, Duration, Verdict<Duration>),
-        reason: String,
-        cost: impl FnOnce(Duration) -> String,
-    ) -> Duration {
-        let (Verdict::Wasteful(_), Some(node)) = (verdict, self.unmeasured) else {
-            return self.add((setting, in_use, verdict), reason, cost);
-        };
-        let reason = format!("{node} was not measured, and may need this much time");
-        self.add((setting, in_use, Verdict::Keep), reason, cost)
-    }
-
+impl Proposals {
     /// Adds a setting with its current value and its verdict. Returns the recommended value, on
     /// which later proposals build.
     fn add<T: Copy + Into<Value>>(
@@ -259,14 +267,9 @@ impl Proposals<'_> {
         cost: impl FnOnce(T) -> String,
     ) -> T {
         let value = verdict.proposed_or(in_use);
-        let found = self
-            .settings
-            .effective()
-            .find(|(known, ..)| known.name() == setting);
         self.list.push(Proposal {
             setting,
             in_use: in_use.into(),
-            origin: found.map_or_else(SettingOrigin::default, |(_, _, origin)| origin.clone()),
             verdict: verdict.map(Into::into),
             reason,
             cost: cost(value),
@@ -303,3 +306,6 @@ impl From<usize> for Value {
         Self::Count(count)
     }
 }
+
+#[cfg(test)]
+mod tests;

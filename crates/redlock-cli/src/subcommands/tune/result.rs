@@ -21,10 +21,7 @@ pub(super) fn as_text(
     for node in nodes.iter().filter(|node| node.measured.is_none()) {
         let why = node.survey_failure.as_ref().map(ToString::to_string);
         let why = why.unwrap_or_else(|| "no answer".to_owned());
-        let message = format!(
-            "{}: {why}; the proposals below ignore this node, and lower no timeout",
-            node.name
-        );
+        let message = format!("{}: {why}; the proposals below ignore this node", node.name);
         let _ = write!(
             text,
             "\n{}",
@@ -76,7 +73,7 @@ fn node_table(nodes: &[SurveyedNode]) -> Table {
             node.vote_latency(50).map(short),
             node.vote_latency(90).map(short),
             node.vote_latency(99).map(short),
-            node.vote_latency(100).map(short),
+            node.longest_reply().map(short),
             node.describe_durability(),
             node.clock_rate().map(format_clock_rate),
         ];
@@ -179,7 +176,7 @@ pub(super) fn as_json(
             "vote_median_ms": node.vote_latency(50).map(millis),
             "vote_p90_ms": node.vote_latency(90).map(millis),
             "vote_p99_ms": node.vote_latency(99).map(millis),
-            "vote_max_ms": node.vote_latency(100).map(millis),
+            "vote_max_ms": node.longest_reply().map(millis),
             "clock_rate_ppm": node.clock_rate().map(|rate| rate.ppm),
             "clock_rate_uncertainty_ppm": node.clock_rate().map(|rate| rate.uncertainty_ppm),
         })

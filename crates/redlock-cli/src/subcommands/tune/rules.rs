@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use redlock_quorum::{Redlock, Setting};
 
+use super::measurement::PAUSE_BETWEEN_SURVEYS;
+
 /// The assessment of a setting's current value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Verdict<T> {
@@ -35,7 +37,7 @@ impl<T> Verdict<T> {
     }
 }
 
-/// The minimum node timeout, in multiples of the slowest measured vote. A vote takes one round trip
+/// The minimum node timeout, in multiples of the slowest node's vote. A vote takes one round trip
 /// plus the server's processing time, and the factor leaves headroom for delays that a short
 /// measurement misses.
 const ROUND_TRIPS_IN_NODE_TIMEOUT: u32 = 4;
@@ -54,29 +56,11 @@ const NODE_TIMEOUTS_TO_RECOVER: u32 = 5;
 /// two clocks may be slewed in opposite directions.
 const DRIFT_FACTOR_MIN: f64 = 0.001;
 /// The largest `clock_drift_factor` that is proposed. The setting must be below 0.1.
-const DRIFT_FACTOR_MAX: f64 = 0.09;
+pub(super) const DRIFT_FACTOR_MAX: f64 = 0.09;
 /// `clock_drift_floor` is wasteful if it exceeds the TTL divided by this number. Users set such a
 /// large value to cover clock steps. That is unnecessary, because a node whose clock steps loses
 /// its vote anyway.
 const FLOORS_IN_TTL: u32 = 20;
-
-/// The least number of a node's slowest votes that are left out. One pause of a machine delays a
-/// vote, and may reach into the next one.
-const OUTLIERS_MIN: usize = 2;
-
-/// Returns how many of a node's slowest votes count as outliers: 1 %, but at least
-/// [`OUTLIERS_MIN`], and at most half of them.
-pub(super) fn outliers_among(votes: usize) -> usize {
-    (votes / 100).max(OUTLIERS_MIN).min(votes / 2)
-}
-
-/// Returns the longest of the latencies that are not outliers. A plain 99th percentile would be the
-/// single worst one in a short measurement, and so differ each time.
-pub(super) fn tail_latency(votes: &[Duration]) -> Option<Duration> {
-    let mut votes = votes.to_vec();
-    votes.sort_unstable();
-    votes.iter().rev().nth(outliers_among(votes.len())).copied()
-}
 
 /// Returns the default of a duration setting. Proposals never go below the default, because a short
 /// measurement misses the occasional pauses of a machine.
@@ -89,30 +73,47 @@ fn default_setting_text(name: &str) -> String {
     setting.map(Setting::default_text).unwrap_or_default()
 }
 
-/// Judges the current value `in_use`. It is unsafe if it is below `least`, and wasteful if it
-/// exceeds `proposal` multiplied by `waste`. Otherwise it is kept.
-fn judge_duration(
-    in_use: Duration,
-    least: Duration,
-    proposal: Duration,
-    waste: u32,
-) -> Verdict<Duration> {
-    match () {
-        () if in_use < least => Verdict::Unsafe(proposal),
-        () if in_use > proposal * waste => Verdict::Wasteful(proposal),
-        () => Verdict::Keep,
+/// Judges the current value `in_use`, which is unsafe if it is below `least`. No value is wasteful,
+/// because a measurement cannot show the work or the rare delays for which the value was chosen.
+fn judge_duration(in_use: Duration, least: Duration, proposal: Duration) -> Verdict<Duration> {
+    if in_use < least {
+        Verdict::Unsafe(proposal)
+    } else {
+        Verdict::Keep
     }
 }
 
-/// Judges `node_timeout`. `slowest` is the tail latency of the slowest node, whose
-/// vote is needed when other nodes fail.
+/// Judges `node_timeout`. `slowest` is the latency of the slowest node, whose vote is needed when
+/// other nodes fail.
 pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
-    // Cap the timeout at a quarter of the default `max_ttl`. That default is the longest lease that
-    // is sure to expire before any quarantine ends.
-    let most = default_duration("max_ttl") / 4;
+    let most = longest_node_timeout();
     let least = (slowest * ROUND_TRIPS_IN_NODE_TIMEOUT).min(most);
     let proposal = round_up(least * 3 / 2).max(default_duration("node_timeout"));
-    judge_duration(in_use, least, proposal.min(most), 4)
+    judge_duration(in_use, least, proposal.min(most))
+}
+
+/// Raises a verdict on `node_timeout` until it covers the second longest of a node's replies, of
+/// which `replies` has one for each survey. Unlike a distance, a stall is not multiplied.
+pub(super) fn cover_stalls(
+    verdict: Verdict<Duration>,
+    in_use: Duration,
+    replies: &[Duration],
+) -> Verdict<Duration> {
+    let mut replies = replies.to_vec();
+    replies.sort_unstable();
+    let stall = replies.into_iter().nth_back(1).unwrap_or_default();
+    let most = longest_node_timeout();
+    if verdict.proposed_or(in_use) >= stall.min(most) {
+        return verdict;
+    }
+    // The stall may have begun just after the previous survey.
+    let proposal = round_up(stall + PAUSE_BETWEEN_SURVEYS);
+    Verdict::Unsafe(proposal.clamp(default_duration("node_timeout"), most))
+}
+
+/// Returns the longest `node_timeout` that is proposed.
+fn longest_node_timeout() -> Duration {
+    longest_ttl() / 4
 }
 
 pub(super) fn judge_connect_timeout(in_use: Duration, slowest: Duration) -> Verdict<Duration> {
@@ -121,7 +122,6 @@ pub(super) fn judge_connect_timeout(in_use: Duration, slowest: Duration) -> Verd
         in_use,
         least,
         round_up(least * 2).max(default_duration("connect_timeout")),
-        10,
     )
 }
 
@@ -155,7 +155,7 @@ pub(super) fn longest_ttl() -> Duration {
 pub(crate) fn judge_ttl(in_use: Duration, shortest: Duration) -> Verdict<Duration> {
     let most = longest_ttl();
     let proposal = round_up(shortest * 3 / 2).max(default_duration("ttl"));
-    judge_duration(in_use, shortest.min(most), proposal.min(most), 4)
+    judge_duration(in_use, shortest.min(most), proposal.min(most))
 }
 
 /// Judges `max_ttl`. No value is wasteful, because the library caps the quarantine. No proposal is
@@ -187,6 +187,7 @@ pub(super) fn judge_clock_drift_factor(in_use: f64, apart: f64) -> Verdict<f64> 
     let default = default.parse().unwrap_or(DRIFT_FACTOR_MIN);
     match proposal.clamp(default, DRIFT_FACTOR_MAX) {
         // No valid factor is large enough, so the clock itself has to be fixed.
+        proposal if proposal <= in_use && in_use < apart => Verdict::Unsafe(in_use),
         proposal if proposal <= in_use => Verdict::Keep,
         proposal => Verdict::Unsafe(proposal),
     }

@@ -16,7 +16,13 @@ pub(super) fn check_writable_toml(path: &Path) -> Result<(), Failure> {
         .write(true)
         .open(path)
         .map_err(Failure::refused("write the settings file"))?;
-    read_and_edit(path, &[]).map(drop)
+    read(path).map(drop)
+}
+
+pub(super) fn read(path: &Path) -> Result<DocumentMut, Failure> {
+    fs::read_to_string(path)
+        .and_then(|text| text.parse().map_err(io::Error::other))
+        .map_err(Failure::refused("read the settings file"))
 }
 
 pub(super) fn write_proposals(path: &Path, proposals: &[Proposal]) -> Result<(), Failure> {

@@ -11,8 +11,7 @@ const fn ms(millis: u64) -> Duration {
 fn proposed_node_and_connect_timeouts_scale_with_vote_latency() {
     let table = [
         (250, 1, Keep),
-        (1000, 1, Keep),
-        (1001, 1, Wasteful(250)),
+        (1001, 1, Keep),
         (250, 62, Keep),
         (250, 63, Unsafe(400)),
         (250, 80, Unsafe(600)),
@@ -30,7 +29,7 @@ fn proposed_node_and_connect_timeouts_scale_with_vote_latency() {
     }
     let table = [
         (1000, 1, Keep),
-        (10_001, 1, Wasteful(1000)),
+        (10_001, 1, Keep),
         (1000, 100, Keep),
         (1000, 101, Unsafe(3000)),
         (2100, 101, Keep),
@@ -45,12 +44,32 @@ fn proposed_node_and_connect_timeouts_scale_with_vote_latency() {
 }
 
 #[test]
+fn the_node_timeout_covers_stalls_that_recur() {
+    let table: [(u64, Verdict<u64>, &[u64], Verdict<u64>); 9] = [
+        (250, Keep, &[], Keep),
+        (250, Keep, &[1, 3000, 1], Keep),
+        (250, Keep, &[250, 250, 250], Keep),
+        (250, Keep, &[550, 1, 3000], Unsafe(800)),
+        (250, Unsafe(400), &[550, 550], Unsafe(800)),
+        (250, Unsafe(3000), &[550, 550], Unsafe(3000)),
+        (20, Keep, &[30, 30], Unsafe(250)),
+        (250, Keep, &[9000, 9000], Unsafe(5000)),
+        (6000, Keep, &[9000, 9000], Keep),
+    ];
+    for (in_use, verdict, replies, expected) in table {
+        let replies: Vec<_> = replies.iter().copied().map(ms).collect();
+        let found = cover_stalls(verdict.map(ms), ms(in_use), &replies);
+        assert_eq!(found, expected.map(ms), "{in_use} {replies:?}");
+    }
+}
+
+#[test]
 fn proposed_ttl_covers_reconnects_and_many_round_trips() {
     let table = [
         (10_000, 250, 1, Keep),
         (3375, 250, 1, Keep),
         (3374, 250, 1, Unsafe(10_000)),
-        (40_001, 250, 1, Wasteful(10_000)),
+        (40_001, 250, 1, Keep),
         (10_000, 250, 101, Unsafe(20_000)),
         (10_000, 1200, 1, Unsafe(20_000)),
     ];
@@ -62,21 +81,6 @@ fn proposed_ttl_covers_reconnects_and_many_round_trips() {
             "{in_use} {node_timeout} {vote}"
         );
     }
-}
-
-/// The bug: one pause among 30 votes was the 99th percentile, and raised the time limits
-/// permanently.
-#[test]
-fn a_single_outlier_does_not_change_the_tail_latency() {
-    let mut votes = vec![ms(2); 30];
-    votes[7] = ms(600);
-    assert_eq!(tail_latency(&votes), Some(ms(2)));
-    votes[8..10].fill(ms(90));
-    assert_eq!(tail_latency(&votes), Some(ms(90)));
-    let many: Vec<_> = (1..=1000).map(ms).collect();
-    assert_eq!(tail_latency(&many), Some(ms(990)));
-    assert_eq!(tail_latency(&[ms(5)]), Some(ms(5)));
-    assert_eq!(tail_latency(&[]), None);
 }
 
 /// The bug: `max_ttl` was lowered, and longer locks were refused.
@@ -178,7 +182,9 @@ fn proposed_settings_are_valid_and_a_second_run_keeps_the_timeouts_and_ttl() {
     for vote in [1, 90, 700, 5000] {
         let (vote, slower) = (ms(vote), ms(vote) * 5 / 4);
         for in_use in [1, 100, 10_000, 3_600_000].map(ms) {
-            let node_timeout = super::judge_node_timeout(in_use, vote).proposed_or(in_use);
+            // A valid `node_timeout` is below the TTL.
+            let half = in_use / 2;
+            let node_timeout = super::judge_node_timeout(half, vote).proposed_or(half);
             let connect_timeout = super::judge_connect_timeout(in_use, vote).proposed_or(in_use);
             let ttl =
                 super::judge_ttl(in_use, shortest_ttl(node_timeout, vote)).proposed_or(in_use);
@@ -197,7 +203,7 @@ fn proposed_settings_are_valid_and_a_second_run_keeps_the_timeouts_and_ttl() {
                 super::judge_ttl(ttl, shortest_ttl(node_timeout, vote)),
             ];
             assert_eq!(next, [Keep; 3], "{in_use:?} {vote:?}");
-            if node_timeout != in_use {
+            if node_timeout != half {
                 let next = super::judge_node_timeout(node_timeout, slower);
                 assert_eq!(next, Keep, "{in_use:?} {vote:?}");
             }

@@ -1,0 +1,92 @@
+//! The choice of the proposals that `--write` may store. A value of the file that the environment or a
+//! flag overrides was not judged, and so stays as it is.
+
+use std::path::Path;
+
+use redlock_console::settings::checked;
+use redlock_console::{Failure, Report};
+use redlock_quorum::{Redlock, RedlockBuilder, SettingOrigin, Settings};
+
+use super::proposals::Proposal;
+use super::rules::Verdict;
+use super::settings_writer;
+
+/// Returns the proposals to write into the file, and reports the others. `effective` has all sources
+/// of `settings`.
+///
+/// # Errors
+///
+/// The result would be invalid, with the overrides or without them. A proposal can conflict with a value
+/// that stays, such as `min_validity`.
+pub(super) fn select_writable(
+    path: &Path,
+    proposals: &[Proposal],
+    mut effective: RedlockBuilder,
+    settings: &Settings,
+    report: Report,
+) -> Result<Vec<Proposal>, Failure> {
+    let file = settings_writer::read(path)?;
+    // A file without nodes needs some to be validated. Nothing is connected.
+    let placeholders = (0..settings.nodes()).map(|node| format!("redis://node-{node}"));
+    let mut alone = Redlock::builder().nodes(placeholders).file(path);
+    let is_valid_alone = checked(alone.clone()).is_ok();
+    let mut writable = Vec::new();
+    for proposal in proposals {
+        let setting = proposal.setting;
+        let inputs = [&[setting], judged_by(setting)].concat();
+        // Nothing is lowered for an overriding TTL, even if the file leaves the TTL at its default.
+        let lowers = matches!(proposal.verdict, Verdict::Wasteful(_));
+        let mut in_file = inputs
+            .into_iter()
+            .filter(|name| file.contains_key(name) || lowers && *name == "ttl");
+        if let Some((name, origin)) =
+            in_file.find_map(|name| Some((name, overrider(settings, name)?)))
+        {
+            report.notice(format!(
+                "{setting} is not written, because {origin} overrides the file's {name}"
+            ));
+            continue;
+        }
+        let value = proposal.proposed_value().to_string();
+        match overrider(settings, setting) {
+            Some(origin) => report.notice(format!(
+                "{setting} is also set by {origin}, which overrides the file"
+            )),
+            None => effective = effective.flag("the proposal", setting, &value),
+        }
+        alone = alone.flag("the proposal", setting, &value);
+        writable.push(proposal.clone());
+    }
+    checked(effective).inspect_err(|_| {
+        report.notice("nothing is written, because the settings would be invalid");
+    })?;
+    if is_valid_alone {
+        checked(alone).inspect_err(|_| {
+            report.notice(
+                "nothing is written, because the file would be invalid without its overrides",
+            );
+        })?;
+    }
+    Ok(writable)
+}
+
+/// Returns the other settings from which the verdict on a setting follows.
+fn judged_by(setting: &str) -> &'static [&'static str] {
+    match setting {
+        "quorum" => &["nodes", "dangerous_allow_lost_writes"],
+        "ttl" => &["node_timeout"],
+        "max_ttl" => &["ttl", "node_timeout"],
+        "clock_drift_floor" => &["ttl"],
+        _ => &[],
+    }
+}
+
+/// Returns the variable or the flag that has set a setting.
+fn overrider<'a>(settings: &'a Settings, name: &str) -> Option<&'a SettingOrigin> {
+    let (.., origin) = settings.effective().find(|(it, ..)| it.name() == name)?;
+    matches!(
+        origin,
+        SettingOrigin::Environment { .. } | SettingOrigin::Flag { .. }
+    )
+    .then_some(origin)
+}
