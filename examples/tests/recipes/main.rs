@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod cancellation;
+mod migration;
 mod periodic_job;
 mod shutdown;
 mod worker;
