@@ -8,6 +8,7 @@ mod cancellation;
 mod migration;
 mod periodic_job;
 mod shutdown;
+mod spawned_tasks;
 mod worker;
 
 #[allow(unreachable_pub, reason = "the recipes are the text of the manual")]
