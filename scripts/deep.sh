@@ -27,7 +27,7 @@ parts() {
 deny         1  today sh scripts/deny.sh
 alerts       2  pages sh scripts/alerts.sh
 stores       3  pages sh scripts/stores.sh
-features     3  pages make features
+features     4  pages make features
 recovery     4  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 shop         5  pages make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  code  make schedules
