@@ -32,7 +32,7 @@ recovery     4  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:
 shop         5  pages make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage'
 schedules    5  code  make schedules
 fuzz         5  code  make fuzz
-serve        6  code  SERVE_ROUNDS=20 make test ARGS='--test server random_holders'
+serve        6  code  SERVE_ROUNDS=20 make random-holders
 platforms    7  code  sh scripts/platforms.sh musl
 image        7  pages sh scripts/image.sh redlock:local && sh scripts/image-test.sh redlock:local
 planted      8  pages make planted

@@ -68,6 +68,11 @@ fn check_outages(site: &Site, seed: u64) {
         site.wait_for_all_replies();
         site.wait_until_voting(count);
     });
+    let mut histories = locks.iter().map(|lock| lock.history.lock().unwrap());
+    assert!(
+        histories.any(|history| history.extensions > 0),
+        "no extension was confirmed"
+    );
     let mut client = site.client(0);
     for lock in locks.iter().filter(|lock| !lock.may_be_misguessed()) {
         wait_until(&format!("{lock:?} is free"), || {
@@ -199,6 +204,8 @@ struct History {
     /// The clients that have acquired the lock, and have not begun to end it.
     holders: usize,
     overlaps: usize,
+    /// The extensions that were confirmed while a node was down.
+    extensions: usize,
     /// The confirmed extensions that no quorum shows for one token.
     false_extensions: usize,
     /// The value of the last hold whose end has begun, unless its client has given up.
@@ -285,6 +292,7 @@ impl Contender {
         if self.own.ask(&format!("EXPIRE {name} {}", 2 * TTL_SECONDS)) != ":1" {
             return;
         }
+        self.lock.history.lock().unwrap().extensions += 1;
         let mut extended = Vec::new();
         for port in ports {
             let mut node = Client::connect(*port);
