@@ -325,6 +325,9 @@ impl Batching for LockBatching {
                     let kind = PushKind::Message;
                     self.client.handle_push(PushInfo { kind, data });
                 }
+                Some(reply) if self.batcher.is_reply_omitted(self.replies.len(), &reply) => {
+                    self.replies.extend([Value::Nil, reply]);
+                }
                 Some(reply) => self.replies.push(reply),
                 None => break,
             }

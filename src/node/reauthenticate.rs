@@ -1,12 +1,14 @@
 //! Replacement of expiring credentials on a live connection.
 //!
-//! A failure here never closes the connection. The old credentials stay valid until they expire,
-//! and the server decides what happens then.
+//! A failure here closes the connection only if the replies may be out of sync. The old credentials
+//! stay valid until they expire, and the server decides what happens then.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use super::connection::{ReplyShape, Request};
+use redis::Value;
+
+use super::connection::{Pipeline, ReplyShape, Request, read_time};
 use super::dial::Dialer;
 use super::lock_multiplexer::Multiplexer;
 use super::transport::login_failure;
@@ -58,9 +60,16 @@ async fn reauthenticate(
     let call = (context.login)();
     let login = dialer.provider_timeout.run(context, call).await?;
     if let Some(password) = &login.password {
-        let auth = Request::new("AUTH", ReplyShape::Okay);
+        let auth = Request::new("AUTH", ReplyShape::Login);
         let auth = auth.arg(login.username.as_deref()).arg(password.reveal());
-        connection.request(&auth).await.map_err(login_failure)?;
+        let mut pipeline = Pipeline::default();
+        pipeline.push(&auth).push(&read_time());
+        let replies = connection.request_all(pipeline).await;
+        let reply = replies.and_then(|mut replies| replies.swap_remove(0).extract_error());
+        if reply.map_err(login_failure)? != Value::Okay {
+            let detail = "it refuses the login".to_owned();
+            return Err(NodeFailure::Authentication { detail });
+        }
     }
     context.connector.handle_node_login(&login);
     Ok(login.expiry)

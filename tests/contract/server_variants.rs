@@ -2,11 +2,18 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
 use redlock_quorum::testing::{LocalCluster, LocalClusterBuilder, Reply};
-use redlock_quorum::{Fencing, NodeFailure, NodeOptions};
+use redlock_quorum::{Fencing, Login, NodeFailure, NodeOptions};
+use tokio::sync::Barrier;
+use tokio::time::sleep;
 
 use crate::lock_kinds::each_kind_works;
+use crate::rate_limits::Lines;
 use crate::support::{
     LONG, SLACK, all_replied, builder, builder_of, client, contended, eventually, everywhere,
     failures, give_back, is_kvrocks, key_set, no_keys, no_quorum, node_up, plant, run, servers,
@@ -45,6 +52,51 @@ async fn only_kvrocks_needs_lost_writes_to_be_allowed() {
     } else {
         give_back(try_lock(&redlock, KEY).await.unwrap()).await;
     }
+}
+
+/// The provider returns only refused tokens after the first. Redis 7.2 and later omit the refusal of
+/// an `AUTH` that they read behind other commands.
+#[tokio::test]
+async fn a_refused_token_under_traffic_interrupts_no_call() {
+    let refusals = Lines::with("cannot replace the expiring credentials");
+    let _listening = refusals.listen();
+    let cluster = LocalCluster::builder().nodes(1);
+    let cluster = cluster.directive("user", "locks on >valid ~* &* +@all");
+    let cluster = cluster.start().unwrap();
+    let refreshing = Arc::new(Barrier::new(2));
+    let barrier = Arc::clone(&refreshing);
+    let is_first = AtomicBool::new(true);
+    let provider = move |_| {
+        let is_first = is_first.swap(false, Ordering::Relaxed);
+        let barrier = Arc::clone(&barrier);
+        async move {
+            if !is_first {
+                barrier.wait().await;
+                barrier.wait().await;
+            }
+            let login = Login::new(if is_first { "valid" } else { "stale" });
+            #[expect(clippy::disallowed_methods, reason = "tokens expire by the wall clock")]
+            Ok::<_, &str>(login.username("locks").expires_at(SystemTime::now()))
+        }
+    };
+    let builder = builder(&cluster).credentials(provider);
+    let redlock = builder.connect().await.unwrap();
+    let held = redlock.lock(KEY).await.unwrap();
+
+    // The paused server collects an attempt, the `AUTH`, and another attempt.
+    refreshing.wait().await;
+    cluster.pause(0).unwrap();
+    let step = Duration::from_millis(50);
+    let (before, _, behind, ()) = tokio::join!(
+        try_lock(&redlock, "before"),
+        sleep(step).then(|()| refreshing.wait()),
+        sleep(step * 2).then(|()| try_lock(&redlock, "behind")),
+        sleep(step * 3).map(|()| cluster.resume(0).unwrap()),
+    );
+    for guard in [before.unwrap(), behind.unwrap(), held] {
+        give_back(guard).await;
+    }
+    eventually(SLACK, "the refusal is logged", || refusals.count() > 0).await;
 }
 
 /// Kvrocks runs with the option that makes it refuse undeclared keys.

@@ -29,9 +29,10 @@ pub struct Settings {
     pub max_memory: u64,
     /// `maxmemory-policy`; `noeviction` by default.
     pub max_memory_policy: String,
-    /// The ACL users by name. Any password is accepted. By default there is only `default`, with
-    /// all permissions.
+    /// The ACL users by name. By default there is only `default`, with all permissions.
     pub users: BTreeMap<String, User>,
+    /// The passwords that the server refuses. It accepts all others.
+    pub refused_passwords: BTreeSet<Vec<u8>>,
     /// Rust implementations of scripts, keyed by the SHA-1 of the Lua text that they replace. Empty
     /// by default. If there are any, Lua scripts do not run.
     pub scripts: BTreeMap<String, Native>,
@@ -52,6 +53,7 @@ impl Default for Settings {
             max_memory: 0,
             max_memory_policy: "noeviction".into(),
             users: BTreeMap::from([(DEFAULT_USER.to_owned(), User::default())]),
+            refused_passwords: BTreeSet::new(),
             scripts: BTreeMap::new(),
         }
     }

@@ -312,10 +312,16 @@ pub(crate) fn malformed_reply_error(what: &'static str) -> RedisError {
 /// Returns the error for a reply whose shape does not match its command.
 #[cold]
 pub(crate) fn mismatched_reply_error(reply: &Value) -> RedisError {
+    // Only a login rejects an error, whose text could repeat the password.
+    let quoted = if let Value::ServerError(error) = reply {
+        error.code().to_owned()
+    } else {
+        format!("{reply:?}")
+    };
     RedisError::from((
         ErrorKind::Parse,
         "a reply that belongs to another command",
-        format!("{reply:?}"),
+        quoted,
     ))
 }
 

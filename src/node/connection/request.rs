@@ -57,6 +57,9 @@ pub(crate) enum ReplyShape {
     Okay,
     /// `OK`, or nil if the command's condition is not met.
     OkayOrNil,
+    /// The reply to an `AUTH` that is followed by `TIME`. Redis 7.2 and later omit a refusal if other
+    /// output is waiting for the connection. The time then arrives first, and we insert a nil.
+    Login,
     /// An integer within these inclusive bounds.
     Number(i64, i64),
     Text,
@@ -86,17 +89,18 @@ pub(crate) enum ReplyShape {
 }
 
 impl ReplyShape {
-    /// Whether `reply` has this shape. An error reply fits every shape.
+    /// Whether `reply` has this shape. An error reply fits every shape, except that Redis refuses no
+    /// `AUTH` as busy or forbidden. That error belongs to the `TIME` after an omitted reply.
     pub(crate) fn accepts(self, reply: &Value) -> bool {
-        if let Value::ServerError(_) = reply {
-            return true;
+        if let Value::ServerError(error) = reply {
+            return self != Self::Login || !matches!(error.code(), "BUSY" | "NOPERM");
         }
         let is_one = matches!(reply, Value::Int(1));
         match self {
             #[cfg(test)]
             Self::Any => true,
             Self::Okay => matches!(reply, Value::Okay),
-            Self::OkayOrNil => matches!(reply, Value::Okay | Value::Nil),
+            Self::OkayOrNil | Self::Login => matches!(reply, Value::Okay | Value::Nil),
             Self::Number(least, most) => {
                 matches!(reply, Value::Int(number) if (least..=most).contains(number))
             }

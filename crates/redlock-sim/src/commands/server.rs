@@ -19,12 +19,15 @@ const KVROCKS_FIELDS: [&str; 4] = [
     "connected_slaves",
 ];
 
-/// `HELLO`. Supports only RESP3, and accepts any password.
+/// `HELLO`. Supports only RESP3.
 pub(super) fn hello(state: &mut State, call: &CommandCall<'_>) -> Reply {
     if call.argument(1) != b"3" {
         return not_simulated("HELLO but for RESP3");
     }
     if call.lowercase_argument(2) == "auth" {
+        if state.settings.refused_passwords.contains(call.argument(4)) {
+            return refuse_login(state, call);
+        }
         state.connection(call.caller).user = call.lowercase_argument(3);
     }
     state.connection(call.caller).protocol = Protocol::Resp3;
@@ -32,12 +35,23 @@ pub(super) fn hello(state: &mut State, call: &CommandCall<'_>) -> Reply {
     Reply::Map(vec![mode])
 }
 
-/// `AUTH`. Accepts any password.
 pub(super) fn auth(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    let password = call.argument(call.arguments.len() - 1);
+    if state.settings.refused_passwords.contains(password) {
+        return refuse_login(state, call);
+    }
     if call.arguments.len() > 2 {
         state.connection(call.caller).user = call.lowercase_argument(1);
     }
     Reply::ok()
+}
+
+/// Since Redis 7.2, a refused login gets no reply while other output is waiting for its connection.
+fn refuse_login(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    if state.settings.version.is_at_least_7_2() && state.connection(call.caller).has_output() {
+        return Reply::Several(Vec::new());
+    }
+    error_reply("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
 pub(super) fn select(state: &mut State, call: &CommandCall<'_>) -> Reply {

@@ -92,3 +92,10 @@ fn an_id_is_consumed_only_when_its_reply_is_complete() {
     assert_eq!(buffer.next_id_reply(), Some(&b"0123456789abcdef"[..]));
     assert_eq!(buffer.next_reply(), Ok(None));
 }
+
+#[test]
+fn a_mismatched_error_is_quoted_only_by_its_code() {
+    let reply = redis::parse_redis_value(b"-NOPERM cannot run AUTH secret\r\n").unwrap();
+    let text = mismatched_reply_error(&reply).to_string();
+    assert!(text.ends_with("NOPERM"), "{text}");
+}
