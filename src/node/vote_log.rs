@@ -39,6 +39,8 @@ impl VoteStatus {
 pub(super) struct VoteLogLimiter {
     limiter: ConnectionLogLimiter,
     phase: Phase,
+    /// Whether the last line about the vote says that it is lost.
+    is_loss_logged: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,12 +60,25 @@ impl VoteLogLimiter {
         if let NodeFailure::Quarantined { left, .. } = &mut reason {
             *left = Duration::ZERO;
         }
-        self.limiter.handle_failure(&reason, now)
+        let line = self.limiter.handle_failure(&reason, now);
+        self.is_loss_logged |= line != LogDecision::Skip;
+        line
+    }
+
+    /// Handles the line `node is up`. It must not remain the last line about a node without a vote,
+    /// and does not replace the line that says that a lost vote is back.
+    pub(super) fn handle_up_logged(&mut self) {
+        self.phase = if self.is_loss_logged {
+            Phase::NotVoting
+        } else {
+            Phase::Steady
+        };
+        self.limiter = ConnectionLogLimiter::default();
     }
 
     /// Decides whether to log that the node votes again.
     pub(super) fn handle_voting(&mut self, now: Moment) -> LogDecision {
-        match self.phase {
+        let line = match self.phase {
             Phase::NotVoting => {
                 self.phase = Phase::VotingSince(now);
                 self.limiter.handle_up()
@@ -73,7 +88,9 @@ impl VoteLogLimiter {
                 self.limiter.handle_steady()
             }
             Phase::VotingSince(_) | Phase::Steady => LogDecision::Skip,
-        }
+        };
+        self.is_loss_logged &= line == LogDecision::Skip;
+        line
     }
 }
 

@@ -182,7 +182,9 @@ impl NoticeFormatter {
         let failed = self.failed_nodes.lock();
         let mut failed = failed.unwrap_or_else(PoisonError::into_inner);
         if level == Level::INFO {
-            return failed.remove(&fields.node).then_some(text);
+            // The library logs every first connection, but only the return of a vote that was lost.
+            let has_failed = failed.remove(&fields.node);
+            return (has_failed || fields.message != "node is up").then_some(text);
         }
         failed.insert(fields.node);
         Some(text)
@@ -232,3 +234,6 @@ impl Visit for EventFields {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

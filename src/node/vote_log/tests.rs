@@ -26,3 +26,21 @@ fn each_loss_of_the_vote_is_logged_with_few_repetitions() {
     let flapping = logged_seconds(|second| second < 40 && second % 2 == 0);
     assert_eq!(flapping, [0, 1, 10, 30, 44]);
 }
+
+#[test]
+fn a_vote_that_returns_with_a_new_connection_is_logged_once() {
+    let mut limiter = VoteLogLimiter::default();
+    let now = Moment::default();
+    let reason = NodeFailure::Quarantined {
+        left: Duration::ZERO,
+        cause: QuarantineCause::Flushed,
+    };
+    for _ in 0..2 {
+        assert_ne!(limiter.handle_not_voting(&reason, now), LogDecision::Skip);
+        limiter.handle_up_logged();
+    }
+    limiter.handle_up_logged();
+    assert_ne!(limiter.handle_voting(now), LogDecision::Skip);
+    limiter.handle_up_logged();
+    assert_eq!(limiter.handle_voting(now), LogDecision::Skip);
+}
