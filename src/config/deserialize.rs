@@ -30,7 +30,7 @@ use super::sources::parse_embedded;
 impl<'de> Deserialize<'de> for RedlockBuilder {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // Convert the table to TOML text, so that the parser for settings files can be reused.
-        let text = deserializer.deserialize_map(TableVisitor)?.to_string();
+        let text = deserializer.deserialize_map(TableVisitor(""))?.to_string();
         let builder = parse_embedded(&text);
         if builder.errors.is_empty() {
             return Ok(builder);

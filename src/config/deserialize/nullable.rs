@@ -5,14 +5,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{
-    Deserialize, Deserializer, Error, IntoDeserializer, MapAccess, SeqAccess, Visitor,
+    Deserialize, DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, SeqAccess,
+    Visitor,
 };
 use toml::{Table, Value};
 
-/// Reads a map without its entries that are `null`, at any depth.
-pub(super) struct TableVisitor;
+use crate::config::sources::is_known_key;
 
-impl<'de> Visitor<'de> for TableVisitor {
+/// Reads a map without its settings that are `null`, at any depth. Holds the map's name and a dot, or
+/// nothing at the top level.
+pub(super) struct TableVisitor<'a>(pub(super) &'a str);
+
+impl<'de> Visitor<'de> for TableVisitor<'_> {
     type Value = Table;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,25 +35,39 @@ impl<'de> Visitor<'de> for TableVisitor {
             if !names.insert(name.clone()) {
                 return Err(Error::custom(format!("duplicate key: `{name}`")));
             }
-            if let Nullable(Some(value)) = map.next_value()? {
+            let path = format!("{}{name}", self.0);
+            if let Some(value) = map.next_value_seed(ValueVisitor(&path))? {
                 table.insert(name, value);
+            } else if !is_known_key(&path) {
+                // With any value, the parser of the settings refuses the key.
+                table.insert(without_joined_value(name), "".into());
             }
         }
         Ok(table)
     }
 }
 
-struct Nullable(Option<Value>);
+/// Hides the value in a key such as `password:secret`, which YAML reads if a space is missing.
+fn without_joined_value(mut key: String) -> String {
+    if let Some(separator) = key.find([':', '=', ' ']) {
+        key.replace_range(separator + 1.., "…");
+    }
+    key
+}
 
-impl<'de> Deserialize<'de> for Nullable {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ValueVisitor).map(Self)
+/// Reads the value of the key with this full name, or `None` for `null`.
+#[derive(Clone, Copy)]
+struct ValueVisitor<'a>(&'a str);
+
+impl<'de> DeserializeSeed<'de> for ValueVisitor<'_> {
+    type Value = Option<Value>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_any(self)
     }
 }
 
-struct ValueVisitor;
-
-impl<'de> Visitor<'de> for ValueVisitor {
+impl<'de> Visitor<'de> for ValueVisitor<'_> {
     type Value = Option<Value>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,7 +108,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut items = Vec::new();
-        while let Some(Nullable(item)) = list.next_element()? {
+        while let Some(item) = list.next_element_seed(self)? {
             // Skipping a node would change the quorum in silence.
             items.push(item.ok_or_else(|| Error::custom("a list of nodes must not contain null"))?);
         }
@@ -98,6 +116,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-        TableVisitor.visit_map(map).map(|table| Some(table.into()))
+        let table = TableVisitor(&format!("{}.", self.0)).visit_map(map)?;
+        Ok(Some(table.into()))
     }
 }

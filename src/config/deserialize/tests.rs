@@ -37,11 +37,31 @@ fn settings_deserialize_from_json_and_all_invalid_values_are_reported() {
 fn a_null_is_an_absent_setting_but_no_absent_node() {
     let read = |text| serde_json::from_str::<RedlockBuilder>(text).map(|it| format!("{it:?}"));
     let with_nulls = r#"{"nodes": [{"url": "redis://a", "password": null}], "ttl": null,
-        "tls": null, "retry": {"strategy": "fixed", "first": null}}"#;
+        "tls_ca_file": null, "retry": {"strategy": "fixed", "first": null}}"#;
     let without = r#"{"nodes": [{"url": "redis://a"}], "retry": {"strategy": "fixed"}}"#;
     assert_eq!(read(with_nulls).unwrap(), read(without).unwrap());
     let error = read(r#"{"nodes": ["redis://a", null]}"#).unwrap_err();
     assert!(error.to_string().contains("list of nodes"), "{error}");
     let error = read(r#"{"nodes": [{"url": "redis://a", "url": "redis://b"}]}"#).unwrap_err();
     assert!(error.to_string().contains("duplicate key"), "{error}");
+}
+
+/// YAML reads `{quorum:4}`, which lacks a space, as a key without a value.
+#[test]
+fn an_unknown_key_is_refused_even_if_it_is_null() {
+    for (text, name) in [
+        (r#"{"tll": null}"#, "tll"),
+        (r#"{"url": null}"#, "url"),
+        (r#"{"retry": {"ttl": null}}"#, "retry.ttl"),
+        (
+            r#"{"nodes": [{"url": "redis://a", "ttl": null}]}"#,
+            "nodes.ttl",
+        ),
+        (r#"{"quorum:4": null}"#, "quorum:…"),
+        (r#"{"password:secret": null}"#, "password:…"),
+    ] {
+        let error = serde_json::from_str::<RedlockBuilder>(text).unwrap_err();
+        let expected = format!("{name}: no such setting");
+        assert!(error.to_string().starts_with(&expected), "{error}");
+    }
 }
