@@ -175,6 +175,14 @@ pub(crate) fn is_acquire_script(script: &str) -> bool {
         .any(|lua| lua.hash() == script || lua.text() == script)
 }
 
+/// Whether this is the hash or the text of a release script that needs the permission for `GET`.
+#[cfg(test)]
+pub(crate) fn is_release_script_with_get(script: &str) -> bool {
+    [&RELEASE, &RELEASE_SHARED]
+        .iter()
+        .any(|lua| lua.hash() == script || lua.text() == script)
+}
+
 #[cfg(all(test, unix))]
 mod tests;
 

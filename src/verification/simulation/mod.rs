@@ -358,7 +358,7 @@ async fn check_invariants_periodically(world: Arc<World>) {
             |owner| oracle.may_key_come_back(owner),
             // A slow server can execute a timely restore after the lease has ended. Only the
             // release behind that restore removes the key.
-            |server, owner| servers[server].refuses_releases() || oracle.use_restore(owner),
+            |server, owner| servers[server].has_refused_release(owner) || oracle.use_restore(owner),
         );
         back.iter().for_each(|text| oracle.report_violation(text));
     }

@@ -1,7 +1,7 @@
 //! The simulated network and the servers behind it. Each client has its own route to each address,
 //! with a delay and with a separate state for each direction.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
@@ -20,6 +20,7 @@ use super::revived_key_oracle;
 use super::traffic_oracle::Path;
 use super::wire_trace::trace_bytes;
 use crate::error::NodeFailure;
+use crate::node::is_release_script_with_get;
 use crate::protocol::ProcessId;
 use crate::types::Watched;
 
@@ -113,6 +114,8 @@ pub(super) struct SimServer {
     /// The server's only thread, which the connections get in turn.
     thread: tokio::sync::Mutex<()>,
     outputs: Mutex<BTreeMap<ConnectionId, UnboundedSender<Packet>>>,
+    /// The tokens whose release has failed since the ACL began to deny `GET`.
+    refused_releases: Mutex<BTreeSet<String>>,
 }
 
 impl SimulatedNetwork {
@@ -137,6 +140,7 @@ impl SimulatedNetwork {
                 command_cost: Mutex::default(),
                 thread: tokio::sync::Mutex::default(),
                 outputs: Mutex::default(),
+                refused_releases: Mutex::default(),
             })
         };
         let wires = wires.into_iter();
@@ -386,12 +390,21 @@ impl SimServer {
         self.with(|server| server.is_replica())
     }
 
-    /// Whether the server's ACL denies `GET`, which the release script needs.
-    pub(super) fn refuses_releases(&self) -> bool {
-        self.with(|server| {
-            let mut users = server.settings_mut().users.values();
-            users.any(|user| user.denied.contains("get"))
-        })
+    /// Whether the server has refused to release the key of `token`, because its ACL denies `GET`.
+    pub(super) fn has_refused_release(&self, token: &str) -> bool {
+        self.refused_releases.lock().unwrap().contains(token)
+    }
+
+    fn track_refused_releases(&self, settings: &Settings, requests: &[u8]) {
+        let mut refused = self.refused_releases.lock().unwrap();
+        let mut users = settings.users.values();
+        if users.any(|user| user.denied.contains("get")) {
+            let tokens =
+                revived_key_oracle::tokens_in_requests(requests, is_release_script_with_get);
+            refused.extend(tokens);
+        } else {
+            refused.clear();
+        }
     }
 
     /// Returns which data survives a crash that loses unsynced writes. The server loses the last
@@ -486,6 +499,7 @@ impl SimServer {
         if !server.is_up() {
             return Duration::ZERO;
         }
+        self.track_refused_releases(server.settings_mut(), bytes);
         let before = server.commands_run();
         server.receive(id, bytes, self.wall_time());
         trace_bytes(self.time.now(), "->", &self.name, id, bytes);

@@ -74,15 +74,20 @@ impl RevivalOracle {
 /// that the client has closed, its release may have overtaken it on the next connection. The key
 /// then appears after the release, and stays until its TTL expires.
 pub(super) fn tokens_in_acquire_requests(bytes: &[u8]) -> Vec<String> {
+    tokens_in_requests(bytes, |word| word == "SET" || is_acquire_script(word))
+}
+
+/// Returns the tokens of those requests in `bytes` whose command or script `selects` accepts.
+pub(super) fn tokens_in_requests(bytes: &[u8], selects: fn(&str) -> bool) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let mut acquires = false;
+    let mut is_selected = false;
     let mut owners = Vec::new();
     for line in text.split("\r\n") {
         if line.starts_with('*') {
-            acquires = false;
-        } else if line == "SET" || is_acquire_script(line) {
-            acquires = true;
-        } else if acquires
+            is_selected = false;
+        } else if selects(line) {
+            is_selected = true;
+        } else if is_selected
             && line
                 .rsplit_once(':')
                 .is_some_and(|(_, random)| random.len() == 32)
@@ -92,3 +97,5 @@ pub(super) fn tokens_in_acquire_requests(bytes: &[u8]) -> Vec<String> {
     }
     owners
 }
+
+mod tests;
