@@ -13,13 +13,23 @@ use crate::group::NodeGroup;
 use crate::node::ReturnHandler;
 use crate::protocol::{CATCH_UP_STEP_MAX, CatchUpStep};
 use crate::types::{Moment, NodeId};
+use crate::wait::Queues;
 
 /// The interval at which a step polls for its replies, and so the shortest time of a step.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns the handler that catches up the leases of `schedule`.
-pub(super) fn return_handler(schedule: Arc<Schedule<Arc<SharedLease>>>) -> ReturnHandler {
-    Arc::new(move |node| Box::pin(catch_up(Arc::clone(&schedule), node)))
+/// Returns the handler that catches up the leases of `schedule`. It also tells `queues`, which have not
+/// seen the failure if the client made no call meanwhile.
+pub(super) fn return_handler(
+    schedule: Arc<Schedule<Arc<SharedLease>>>,
+    queues: Weak<Queues>,
+) -> ReturnHandler {
+    Arc::new(move |node| {
+        if let Some(queues) = queues.upgrade() {
+            queues.record_failure();
+        }
+        Box::pin(catch_up(Arc::clone(&schedule), node))
+    })
 }
 
 /// Tells all held leases that `node` has returned. Begins with the leases whose regular renewal is

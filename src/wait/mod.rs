@@ -37,6 +37,9 @@ pub(crate) struct Queues {
     /// When each node may host a wait queue again, in nanoseconds of our clock. Zero if the node
     /// has never been avoided.
     avoided_until: Box<[AtomicU64]>,
+    /// When we last knew a node to be unusable as a queue node, in nanoseconds of our clock. Zero if
+    /// we never have.
+    failed_at: AtomicU64,
 }
 
 type LocalQueues = WaitQueues<Arc<Notify>, LockError>;
@@ -49,6 +52,7 @@ impl Queues {
             local: Mutex::new(LocalQueues::new(nodes.settings.node_timeout())),
             nodes,
             avoided_until: avoided,
+            failed_at: AtomicU64::new(0),
         }
     }
 
@@ -150,6 +154,11 @@ impl Queues {
 
     fn nodes_to_notify(&self, resource: &Resource) -> NodeSet {
         let (live, health) = self.check_nodes();
+        let health = match self.failed_at.load(Ordering::Relaxed) {
+            // The common case, which avoids reading the clock.
+            0 => health,
+            failed_at => health.after_failure(Moment::from_nanos(failed_at), self.nodes.now()),
+        };
         let hash = rendezvous_hash(resource.key());
         // While the node list is being changed, clients may be waiting on nodes of the old or the
         // new list, so notify on both.
@@ -192,6 +201,15 @@ impl Queues {
             health = QueueNodeHealth::Partial;
         }
         (live, health)
+    }
+
+    /// Records that a node is unusable as a queue node, or has been until now.
+    ///
+    /// Registrations and reconnects report that, but releases do not. To a saturated client, some node
+    /// often seems late, and notifying on more nodes would cost it 6 % of its rate without any waiter.
+    pub(crate) fn record_failure(&self) {
+        self.failed_at
+            .store(self.nodes.now().as_nanos(), Ordering::Relaxed);
     }
 
     /// Wakes the next waiters once a lock's release commands have been queued. For the keys in
@@ -237,7 +255,6 @@ impl Queues {
     }
 
     /// Whether every node is connected, responsive and able to notify us, as far as we know.
-    #[cfg(test)]
     pub(crate) fn can_all_nodes_notify(&self) -> bool {
         self.nodes.node_ids().all(|node| {
             let subscription = self.nodes.node(node).with_link(Link::subscription);

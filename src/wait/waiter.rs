@@ -150,6 +150,9 @@ impl<'a> Waiter<'a> {
             return RegisterOutcome::NoNode;
         };
         let (_, health) = queues.check_nodes();
+        if !queues.can_all_nodes_notify() {
+            queues.record_failure();
+        }
         let epoch = link.epoch;
         if !queues.update(|local| self.wait.begin_registration(local, node, epoch, health)) {
             return RegisterOutcome::TimedOut;

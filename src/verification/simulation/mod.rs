@@ -44,6 +44,7 @@ mod ordinary_days;
 mod outcome;
 mod overload_scenarios;
 mod quarantine_oracle;
+mod queue_node_scenarios;
 mod reconnect_scenarios;
 mod redundancy;
 mod revived_key_oracle;

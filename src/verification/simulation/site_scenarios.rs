@@ -35,7 +35,7 @@ async fn start_clients(layout: &[RoundTrips]) -> Arc<Service> {
 }
 
 /// Returns the name of a lock whose queue belongs on the last node.
-fn name_queued_on_last_node(service: &Service) -> String {
+pub(super) fn name_queued_on_last_node(service: &Service) -> String {
     let servers = service.fleet.network.servers().iter();
     let ids = servers.map(|server| {
         let now = server.wall_time();

@@ -14,7 +14,7 @@ use super::backoff::POLL_INTERVAL;
 
 /// The longest poll interval. It bounds how long a lock can stay free while a live client waits for
 /// it.
-const POLL_MAX: Duration = Duration::from_secs(15);
+pub(super) const POLL_MAX: Duration = Duration::from_secs(15);
 
 /// The rank (number of waiters ahead) from which the poll interval is [`POLL_MAX`]. `register.lua`
 /// stops counting at this rank.

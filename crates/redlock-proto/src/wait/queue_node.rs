@@ -4,8 +4,19 @@
 //! for waiters, which takes about 1 us of server time. On all nodes, that would be a tenth of the
 //! cost of a lock and its release.
 
-use crate::types::NodeId;
+use std::time::Duration;
+
+use super::polling::POLL_MAX;
+use crate::types::{Moment, NodeId};
 use crate::{ListQuorum, NodeSet};
+
+/// How much later than this client another one may find a returned node usable. It covers the
+/// longest reconnect backoff and a handshake.
+const RETURN_NOTICE_MAX: Duration = Duration::from_secs(5);
+
+/// How long after a node's return other clients may still wait on the node that took over its queues.
+/// A waiter moves back with its next poll, and the waiters of a long queue poll rarely.
+const SETTLING_TIME: Duration = RETURN_NOTICE_MAX.saturating_add(POLL_MAX);
 
 /// Returns the function from a node's id to its rendezvous hash for the lock with this key.
 /// The queue is on the usable node with the highest value.
@@ -37,10 +48,24 @@ pub enum QueueNodeHealth {
     Partial,
 }
 
+impl QueueNodeHealth {
+    /// Returns the health that a release must assume for [`nodes_to_notify`], if the client last knew
+    /// a node to be unusable at `failed_at`.
+    #[must_use]
+    pub fn after_failure(self, failed_at: Moment, now: Moment) -> Self {
+        if now < failed_at + SETTLING_TIME {
+            Self::Partial
+        } else {
+            self
+        }
+    }
+}
+
 /// Returns the nodes on which a release notifies the next waiter. `reached` yields the nodes that
 /// the release reaches, each with its [`rendezvous_hash`]. Below, "first" means highest hash.
 ///
-/// If the client can use all nodes, the result is the first node, where clients normally wait.
+/// If the client can use all nodes, and [has for a while](QueueNodeHealth::after_failure), the result
+/// is the first node, where clients normally wait.
 ///
 /// Otherwise other clients may see different failures and wait elsewhere. With n nodes and a quorum
 /// of q, the release then notifies on the first n - q + 1 reachable nodes. A waiter that can still
