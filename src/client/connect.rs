@@ -147,7 +147,8 @@ impl RedlockBuilder {
     ///
     /// The call then waits until the client has recorded its node list on the nodes. It waits up to
     /// `node_timeout` for all connected nodes to confirm that. If fewer than a quorum have
-    /// confirmed by then, it waits up to another `connect_timeout` for a quorum.
+    /// confirmed by then, it waits up to another `connect_timeout` for a quorum. A node that begins
+    /// to hang during these steps can keep the client from locking for up to 4 s.
     ///
     /// # Errors
     ///
