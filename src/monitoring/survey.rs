@@ -17,7 +17,7 @@ use crate::group::NodeGroup;
 use crate::node::{
     Declared, Link, count_clients, declare_new_command, list_clients, read_clock, test_write,
 };
-use crate::protocol::{ANNOUNCED_TTL_MAX, ClockReading};
+use crate::protocol::{ANNOUNCED_TTL_MAX, ClockReading, NodeSet};
 use crate::types::saturating_micros;
 
 /// The number of `TIME` requests per node in a survey: enough for a median and a rough maximum of
@@ -93,29 +93,25 @@ impl NodeGroup {
         self.named_votes(votes.collect())
     }
 
-    /// Measures every connected node, and learns which nodes its other clients use.
-    pub(crate) async fn survey(&self) -> Vec<NodeSurvey> {
+    /// Measures those of `nodes` that are connected, and learns which nodes their other clients use.
+    pub(crate) async fn survey(&self, nodes: NodeSet) -> Vec<NodeSurvey> {
         self.refresh_observations().await;
-        let addresses = join_all(
-            self.node_ids()
-                .map(|node| self.node(node).resolve_addresses()),
-        );
-        let measured = self.query_each_node(|link| self.measure_node(link));
-        let (addresses, measured) = join(addresses, measured).await;
-        let heard = join_all(self.node_ids().map(|node| {
+        let measured = join_all(nodes.iter().map(|node| {
+            let measured = self.query_node(node, |link| self.measure_node(link));
+            join(self.node(node).resolve_addresses(), measured)
+        }))
+        .await;
+        let heard = join_all(nodes.iter().map(|node| {
             self.tracker
                 .wait_until(move |snapshot| !snapshot.is_other_clients_check_pending(node))
         }));
         // If a node does not reply in time, its other clients stay unknown.
         let _ = tokio::time::timeout(self.settings.node_timeout(), heard).await;
-        let surveys = self
-            .node_statuses()
-            .into_iter()
-            .zip(measured)
-            .zip(addresses);
+        let statuses = self.node_statuses();
+        let surveys = nodes.iter().zip(measured);
         surveys
-            .map(|((status, measured), addresses)| NodeSurvey {
-                status,
+            .map(|(node, (addresses, measured))| NodeSurvey {
+                status: statuses[node.0].clone(),
                 addresses,
                 probed: measured.result,
             })

@@ -104,11 +104,13 @@ fn tune_write_refuses_a_file_that_would_be_valid_only_with_its_overrides() {
     assert_eq!(scene.read("redlock.toml"), before);
 }
 
-/// The bug: a stall delayed the reads of a survey, but only the writes were counted.
+/// The bug: a stall delayed the reads of a survey, but only the writes were counted. No survey may
+/// wait for the hung node either.
 #[test]
 fn recurring_stalls_make_the_node_timeout_unsafe() {
-    let scene = Scene::new(1);
-    let mut tune = scene.start("tune --duration=5s --check --set=node_timeout=250ms");
+    let scene = Scene::new(3);
+    scene.cluster.pause(2).unwrap();
+    let mut tune = scene.start("tune --duration=6s --check --set=node_timeout=250ms");
     while !tune.is_over() {
         scene.redis(0, "CLIENT PAUSE 600");
         std::thread::sleep(std::time::Duration::from_secs(1));

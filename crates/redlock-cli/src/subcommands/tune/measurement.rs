@@ -5,12 +5,13 @@ use std::mem;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::join_all;
 use redlock_console::settings::checked;
 use redlock_console::{Failure, Report, clock};
 use redlock_quorum::{Redlock, RedlockBuilder, Settings};
 
 use super::proposals::duration_setting;
-use crate::node_report::{self, SurveyedNode};
+use crate::node_report::SurveyedNode;
 use crate::progress;
 
 /// The minimum connect timeout during the measurement, so that nodes that are too distant for the
@@ -35,42 +36,43 @@ pub(super) fn patient_settings(
     checked(builder.clone().node_timeout(node_timeout)).or_else(|_| checked(builder))
 }
 
-/// Surveys the nodes repeatedly for `duration`, and at least once.
+/// Surveys the nodes repeatedly for `duration`, and at least once. Each node has a loop of its own, because
+/// its stalls would go unseen during the wait for a distant or hung node.
 pub(super) async fn survey_repeatedly(
     redlock: &Redlock,
     node_timeout: Duration,
     duration: Duration,
     report: Report,
 ) -> Vec<SurveyedNode> {
-    let nodes = RefCell::new(Vec::new());
-    let survey = async || {
-        let (surveys, own_pause) = with_longest_pause(redlock.survey()).await;
-        let mut nodes = nodes.borrow_mut();
-        node_report::add_surveys(&mut nodes, &surveys, node_timeout);
-        for (node, survey) in nodes.iter_mut().zip(&surveys) {
+    let began = clock::now();
+    let count = redlock.nodes().len();
+    let nodes = RefCell::new(vec![SurveyedNode::default(); count]);
+    let survey = async |index: usize| {
+        if let (Some(survey), own_pause) = with_longest_pause(redlock.survey_node(index)).await {
+            let node = &mut nodes.borrow_mut()[index];
+            node.add_survey(&survey, node_timeout);
             let slowest = survey.round_trip(1.0).max(survey.longest_write());
             node.slowest_replies
                 .extend(slowest.map(|reply| reply.saturating_sub(own_pause)));
         }
     };
-    let measuring = async {
-        loop {
-            survey().await;
-            tokio::time::sleep(PAUSE_BETWEEN_SURVEYS).await;
-        }
-    };
+    let measuring = join_all((0..count).map(async |index| {
+        survey(index).await;
+        let repeating = async {
+            loop {
+                tokio::time::sleep(PAUSE_BETWEEN_SURVEYS).await;
+                survey(index).await;
+            }
+        };
+        let left = duration.saturating_sub(clock::since(began));
+        let _ = tokio::time::timeout(left, repeating).await;
+    }));
     let done = || {
         let nodes = nodes.borrow();
         let votes = nodes.iter().map(|node| node.vote_latency_samples().len());
-        format!("{} samples per node", votes.min().unwrap_or(0))
+        format!("at least {} samples per node", votes.min().unwrap_or(0))
     };
-    tokio::select! {
-        () = progress::show_bar_for(duration, report, done) => {}
-        () = measuring => {}
-    }
-    if nodes.borrow().is_empty() {
-        survey().await;
-    }
+    tokio::join!(progress::show_bar_for(duration, report, done), measuring);
     nodes.into_inner()
 }
 
