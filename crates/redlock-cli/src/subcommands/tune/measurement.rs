@@ -51,6 +51,9 @@ pub(super) async fn survey_repeatedly(
         if let (Some(survey), own_pause) = with_longest_pause(redlock.survey_node(index)).await {
             let node = &mut nodes.borrow_mut()[index];
             node.add_survey(&survey, node_timeout);
+            let writes = node.vote_latency_samples()[node.writes.len()..].to_vec();
+            node.writes
+                .extend(writes.iter().map(|write| write.saturating_sub(own_pause)));
             let slowest = survey.round_trip(1.0).max(survey.longest_write());
             node.slowest_replies
                 .extend(slowest.map(|reply| reply.saturating_sub(own_pause)));

@@ -66,17 +66,28 @@ pub(super) fn propose(settings: &Settings, nodes: &[SurveyedNode]) -> Option<Vec
 
     let mut proposals = Proposals { list: Vec::new() };
     let in_use = settings.node_timeout();
-    let verdict = nodes.iter().fold(
-        rules::judge_node_timeout(in_use, slowest),
-        |verdict, node| rules::cover_stalls(verdict, in_use, &node.slowest_replies),
-    );
+    let (slow_write, writer) = nodes
+        .iter()
+        .map(|node| (rules::slow_write(&node.writes), &node.name))
+        .max()?;
+    let stalls = nodes
+        .iter()
+        .map(|node| rules::recurring_stall(&node.slowest_replies, slow_write));
+    let verdict =
+        rules::judge_node_timeout(in_use, rules::latency_with_jitter(slowest, slow_write));
+    let verdict = rules::cover_stall(verdict, in_use, stalls.max()?);
+    let slow = if slow_write > slowest {
+        format!("the slow votes of {writer} take {}; ", short(slow_write))
+    } else {
+        String::new()
+    };
     let late: String = nodes
         .iter()
         .filter_map(|node| describe_late_replies(node, in_use))
         .collect();
     let node_timeout = proposals.add(
         ("node_timeout", in_use, verdict),
-        format!("{vote}; {late}a vote that arrives after this timeout does not count"),
+        format!("{vote}; {slow}{late}a vote that arrives after this timeout does not count"),
         |value| {
             format!(
                 "without a quorum, an attempt takes {} to fail",

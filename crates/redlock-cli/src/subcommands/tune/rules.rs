@@ -92,16 +92,37 @@ pub(crate) fn judge_node_timeout(in_use: Duration, slowest: Duration) -> Verdict
     judge_duration(in_use, least, proposal.min(most))
 }
 
-/// Raises a verdict on `node_timeout` until it covers the second longest of a node's replies, of
-/// which `replies` has one for each survey. Unlike a distance, a stall is not multiplied.
-pub(super) fn cover_stalls(
+/// Returns the latency of a node's slow writes: the 99th percentile, but at most the third longest, because
+/// one pause can delay two writes. The median hides jitter, and a disk that is slow only at times.
+pub(super) fn slow_write(writes: &[Duration]) -> Duration {
+    nth_longest(writes, (writes.len() / 100).max(2))
+}
+
+/// Returns the latency for [`judge_node_timeout`]. The part of a slow write that exceeds the default
+/// timeout is a stall, and so is not multiplied.
+pub(super) fn latency_with_jitter(median: Duration, slow_write: Duration) -> Duration {
+    median.max(slow_write.min(default_duration("node_timeout")))
+}
+
+/// Returns the longest delay of a vote that recurs. `replies` has the slowest reply of each survey. A slow
+/// write counts twice, because a vote can wait for the disk sync of an earlier write, and then for its own.
+pub(super) fn recurring_stall(replies: &[Duration], slow_write: Duration) -> Duration {
+    nth_longest(replies, 1).max(slow_write * 2)
+}
+
+/// Returns the longest time after `skipped` longer ones, or zero if there are too few.
+fn nth_longest(times: &[Duration], skipped: usize) -> Duration {
+    let mut times = times.to_vec();
+    times.sort_unstable();
+    times.into_iter().nth_back(skipped).unwrap_or_default()
+}
+
+/// Raises a verdict on `node_timeout` until it just covers `stall`.
+pub(super) fn cover_stall(
     verdict: Verdict<Duration>,
     in_use: Duration,
-    replies: &[Duration],
+    stall: Duration,
 ) -> Verdict<Duration> {
-    let mut replies = replies.to_vec();
-    replies.sort_unstable();
-    let stall = replies.into_iter().nth_back(1).unwrap_or_default();
     let most = longest_node_timeout();
     if verdict.proposed_or(in_use) >= stall.min(most) {
         return verdict;

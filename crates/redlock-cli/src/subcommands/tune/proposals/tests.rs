@@ -25,6 +25,7 @@ fn node(votes: &[u64], slowest_replies: &[u64], ppm: f64) -> SurveyedNode {
             clock_rate: Some(rate),
             ..Measurements::default()
         }),
+        writes: votes.iter().copied().map(ms).collect(),
         slowest_replies: slowest_replies.iter().copied().map(ms).collect(),
         ..SurveyedNode::default()
     }
@@ -59,6 +60,24 @@ fn only_stalls_that_recur_and_exceed_the_timeout_change_it() {
         let stalling = node(&[1; 20], replies, 0.0);
         assert_eq!(stalling.longest_reply(), Some(ms(replies[3])));
         assert_eq!(changes(builder(1), &[stalling]), expected);
+    }
+}
+
+/// A call can wait for two disk syncs, so it fails although no single write exceeds the timeout.
+#[test]
+fn the_timeout_covers_a_disk_that_is_slow_at_times() {
+    let table: [(usize, u64, &[&str]); 5] = [
+        (2, 240, &[]),
+        (5, 60, &[]),
+        (5, 130, &["node_timeout = 800ms"]),
+        (5, 600, &["node_timeout = 1s 500ms", "ttl = 20s"]),
+        (5, 1_200, &["node_timeout = 3s", "ttl = 20s"]),
+    ];
+    for (percent, sync, expected) in table {
+        let mut writes = [1; 100];
+        writes[..percent].fill(sync);
+        let slow = node(&writes, &writes[..20], 0.0);
+        assert_eq!(changes(builder(1), &[slow]), expected);
     }
 }
 

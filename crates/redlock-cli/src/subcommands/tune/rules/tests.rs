@@ -45,7 +45,7 @@ fn proposed_node_and_connect_timeouts_scale_with_vote_latency() {
 
 #[test]
 fn the_node_timeout_covers_stalls_that_recur() {
-    let table: [(u64, Verdict<u64>, &[u64], Verdict<u64>); 9] = [
+    let table: [(_, _, &[u64], _); 9] = [
         (250, Keep, &[], Keep),
         (250, Keep, &[1, 3000, 1], Keep),
         (250, Keep, &[250, 250, 250], Keep),
@@ -58,7 +58,8 @@ fn the_node_timeout_covers_stalls_that_recur() {
     ];
     for (in_use, verdict, replies, expected) in table {
         let replies: Vec<_> = replies.iter().copied().map(ms).collect();
-        let found = cover_stalls(verdict.map(ms), ms(in_use), &replies);
+        let stall = recurring_stall(&replies, Duration::ZERO);
+        let found = cover_stall(verdict.map(ms), ms(in_use), stall);
         assert_eq!(found, expected.map(ms), "{in_use} {replies:?}");
     }
 }
