@@ -220,10 +220,12 @@ pub(super) fn has_exited_in_fault(instance: usize, log: &RunLog, guarantees: &Gu
     for applied in &log.faults {
         let end = applied.healed_at.unwrap_or(exited_at) + nanos(BACKLOG_TIME);
         match &applied.action {
-            _ if !(applied.at..end).contains(&exited_at) => {}
-            FaultAction::Client { client, .. } if *client == own => return true,
-            FaultAction::Node { node, .. } => {
-                failed_nodes.insert(node);
+            _ if exited_at < applied.at => {}
+            FaultAction::Client { client, .. } if *client == own && exited_at < end => return true,
+            FaultAction::Node { node, nemesis } => {
+                if exited_at < end + nanos(guarantees.quarantine.after(*node, nemesis)) {
+                    failed_nodes.insert(node);
+                }
             }
             FaultAction::Client { .. } | FaultAction::Command { .. } => {}
         }

@@ -162,7 +162,7 @@ fn failures_section(data: ReportData<'_>) -> String {
     }
     section("wrong", "What failed", &judgement.failures, &details)
         + &section("untested", "What was not tested", &judgement.untested, "")
-        + &section("untested", "Warning", &judgement.warnings(), "")
+        + &section("untested", "Warnings", &judgement.warnings(), "")
 }
 
 /// Renders the table of clients that could not acquire a lock.

@@ -101,8 +101,8 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     }
     let warnings = judgement.warnings();
     if !warnings.is_empty() {
-        text.push_str("  warnings:\n");
-        write_bullet_list(&mut text, "   ", &warnings, FAILURES_SHOWN);
+        text.push_str("warnings:\n");
+        write_bullet_list(&mut text, " ", &warnings, FAILURES_SHOWN);
     }
     text.push_str(&describe_verdict(data));
     if let Some(overlaps) = &judgement.overlaps {

@@ -44,6 +44,7 @@ fn assert_warnings(scene: &Scene, expected: &[&str]) -> Judgement {
 #[test]
 fn a_gap_lasts_to_the_end_only_if_all_users_have_exited_in_a_fault() {
     let hang = |victim| node(victim, Nemesis::Pause);
+    let flush = |victim| node(victim, Nemesis::FlushAll);
     let both = &[
         "first exited during a fault",
         "second exited during a fault",
@@ -51,6 +52,8 @@ fn a_gap_lasts_to_the_end_only_if_all_users_have_exited_in_a_fault() {
     for (faults, exited_at, is_finite, warnings, gap) in [
         ([cut_off(0), cut_off(1)], 17_000, false, both, 45_500),
         ([hang(0), hang(1)], 17_000, false, both, 45_500),
+        ([flush(0), flush(1)], 23_000, false, both, 45_500),
+        ([hang(0), hang(1)], 23_000, false, &[], 500),
         ([cut_off(0), cut_off(1)], 17_000, true, &[], 500),
         ([cut_off(0), cut_off(1)], 22_000, false, &[], 500),
         ([cut_off(0), hang(1)], 17_000, false, &[], 500),
@@ -83,7 +86,11 @@ fn a_worker_that_stops_beside_another_is_named_unless_it_has_finished() {
 
 #[test]
 fn an_instance_that_never_asks_for_a_lock_is_named() {
-    assert_warnings(&workers(1_000, [60_000, 0]), &["second never asked"]);
+    let mut scene = workers(1_000, [60_000, 0]);
+    assert_warnings(&scene, &["second never asked"]);
+    // A replica of a periodic job sends only this if it loses the tick.
+    scene.send(1, 59_900, "EXISTS job:1");
+    assert_warnings(&scene, &[]);
 }
 
 #[test]

@@ -36,7 +36,7 @@ impl Scene {
         Self { log, scenario }
     }
 
-    fn send(&mut self, instance: usize, time: u64, line: &str) {
+    pub(crate) fn send(&mut self, instance: usize, time: u64, line: &str) {
         let locks = &mut self.log.service.locks;
         monitor::run(locks, &[0], Some(instance), at(time) / monitor::MS, line);
     }
