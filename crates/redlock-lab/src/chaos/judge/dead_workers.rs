@@ -1,13 +1,20 @@
 //! The warnings about instances whose worker may have died. They change no verdict, because a correct
 //! service can look the same: its work may have ended on a timer, or moved to another instance.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use redlock_console::output::percentile;
 
 use super::super::run_log::RunLog;
 use super::super::scenario::Scenario;
-use super::Guarantees;
+use super::super::service::locks::ObservedHold;
 use super::lock_usage::{LockUsage, has_exited_in_fault, length_of};
 use super::stalls::{MARGIN, recovery_period};
+use super::{Guarantees, nanos};
+
+/// How long after the end of a hold its last commands may still be reported by the slower nodes.
+const RELEASE_TIME: Duration = Duration::from_millis(200);
 
 /// Returns at most one sentence for each instance, without a full stop.
 pub(super) fn describe_dead_workers(
@@ -24,6 +31,7 @@ pub(super) fn describe_dead_workers(
         guarantees,
         scenario,
         usage: LockUsage::of(log, guarantees, log.ended_at),
+        recovery: recovery_period(log.ended_at, log, guarantees, scenario),
     };
     let instances = log.service.instances.iter().enumerate();
     instances
@@ -38,6 +46,7 @@ struct Workers<'a> {
     guarantees: &'a Guarantees,
     scenario: &'a Scenario,
     usage: LockUsage<'a>,
+    recovery: Range<u64>,
 }
 
 impl Workers<'_> {
@@ -51,6 +60,15 @@ impl Workers<'_> {
         };
         if self.scenario.has_finite_work {
             return None;
+        }
+        if let Some(hold) = self.final_long_hold(instance, last_command) {
+            return Some(format!(
+                "held {} from {:.1} s to {:.1} s, and then asked for no lock again: unless that was a long \
+                 batch, look for a task that hangs until `max_hold` or the TTL ends its lock",
+                hold.lock.escape_debug(),
+                self.seconds(hold.from),
+                self.seconds(hold.until),
+            ));
         }
         let symptom = match service.instances[instance].exited_at {
             None => format!(
@@ -73,6 +91,20 @@ impl Workers<'_> {
         ))
     }
 
+    /// Returns a hold of a busy lock that has outlasted the planned recovery period, and with which a
+    /// running instance fell silent. The search for stalls takes a hold that ends for a long batch.
+    fn final_long_hold(&self, instance: usize, last_command: u64) -> Option<&ObservedHold> {
+        let limit = self.scenario.recovery?;
+        let is_running = self.log.service.instances[instance].exited_at.is_none();
+        let busy = self.usage.locks.values().filter(|lock| lock.is_steady());
+        busy.flat_map(|lock| &lock.holds).copied().find(|hold| {
+            is_running
+                && hold.instance == instance
+                && (last_command..self.recovery.end).contains(&(hold.until + nanos(RELEASE_TIME)))
+                && limit <= length_of(&(hold.from.max(self.recovery.start)..hold.until))
+        })
+    }
+
     /// Returns a lock of the instance whose users have all exited in a fault.
     fn deserted_lock(&self, instance: usize) -> Option<String> {
         let group = self.usage.groups.values().find(|group| {
@@ -85,8 +117,8 @@ impl Workers<'_> {
     /// Returns a lock of the instance that stays in steady use, if the instance has been silent for the
     /// whole recovery period. An error that needs a rival, such as a stale token, spares the last worker.
     fn lock_left_to_others(&self, instance: usize, last_command: u64) -> Option<String> {
-        let recovery = recovery_period(self.log.ended_at, self.log, self.guarantees, self.scenario);
-        if length_of(&recovery) < self.scenario.recovery? || recovery.start <= last_command {
+        let recovery = &self.recovery;
+        if length_of(recovery) < self.scenario.recovery? || recovery.start <= last_command {
             return None;
         }
         let silence = length_of(&(last_command..recovery.end));

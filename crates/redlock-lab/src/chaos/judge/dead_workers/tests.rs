@@ -103,3 +103,14 @@ fn a_standby_and_a_slow_worker_get_no_warning() {
     scene.log.ended_at = at(50_000);
     assert_warnings(&scene, &[]);
 }
+
+/// `max_hold` releases the lock of a task that hangs.
+#[test]
+fn a_long_hold_is_named_only_if_its_worker_never_returns() {
+    let mut scene = workers(1_000, [44_000; 2]);
+    scene.hold(0, "a", 44_000..59_000);
+    scene.hold(1, "a", 59_010..59_020);
+    assert_warnings(&scene, &["first held a from 44.0 s to 59.0 s"]);
+    scene.hold(0, "a", 59_250..59_260);
+    assert_warnings(&scene, &[]);
+}

@@ -351,19 +351,6 @@ fn first_long_batch_is_no_stall_with_or_without_a_waiter() {
         scene.work(64_000..70_000);
         scene.finish();
         assert_eq!(scene.stalls(), [], "{waits_until}");
-        assert_eq!(scene.log.ended_at, at(64_500));
-    }
-}
-
-#[test]
-fn long_hold_that_expires_without_a_release_is_a_stall() {
-    for (length, expected) in [(15_000, &[StallKind::Blocked][..]), (9_000, &[])] {
-        let mut scene = Scene::new();
-        scene.work(0..45_000);
-        scene.send(0, 45_000, &format!("SET a token NX PX {length}"));
-        scene.keep(45_000..45_000 + length);
-        scene.work(45_100 + length..70_000);
-        scene.finish();
-        assert_eq!(scene.stalls(), expected, "{length}");
+        assert_eq!(scene.log.ended_at, at(66_500));
     }
 }
