@@ -100,7 +100,8 @@ impl Workers<'_> {
         busy.flat_map(|lock| &lock.holds).copied().find(|hold| {
             is_running
                 && hold.instance == instance
-                && (last_command..self.recovery.end).contains(&(hold.until + nanos(RELEASE_TIME)))
+                && (last_command..self.recovery.end)
+                    .contains(&hold.until.saturating_add(nanos(RELEASE_TIME)))
                 && limit <= length_of(&(hold.from.max(self.recovery.start)..hold.until))
         })
     }
