@@ -11,6 +11,7 @@ use redlock_console::{Failure, Report, clock};
 use redlock_quorum::{Redlock, RedlockBuilder, Settings};
 
 use super::proposals::duration_setting;
+use super::rules::PAUSE_BETWEEN_SURVEYS;
 use crate::node_report::SurveyedNode;
 use crate::progress;
 
@@ -20,9 +21,6 @@ const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// The minimum node timeout during the measurement. A connection is replaced after four node
 /// timeouts without a reply, and the length of that stall would stay unknown.
 const NODE_TIMEOUT_MIN: Duration = Duration::from_millis(2500);
-/// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
-/// about sixty small requests.
-pub(super) const PAUSE_BETWEEN_SURVEYS: Duration = Duration::from_millis(100);
 
 /// Returns the user's settings with the timeouts for the measurement.
 pub(super) fn patient_settings(

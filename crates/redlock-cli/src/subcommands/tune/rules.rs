@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use redlock_quorum::{Redlock, Setting};
 
-use super::measurement::PAUSE_BETWEEN_SURVEYS;
-
 /// The assessment of a setting's current value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Verdict<T> {
@@ -61,6 +59,9 @@ pub(super) const DRIFT_FACTOR_MAX: f64 = 0.09;
 /// large value to cover clock steps. That is unnecessary, because a node whose clock steps loses
 /// its vote anyway.
 const FLOORS_IN_TTL: u32 = 20;
+/// The pause between two surveys, which keeps the load on production nodes low. Each survey sends
+/// about sixty small requests.
+pub(super) const PAUSE_BETWEEN_SURVEYS: Duration = Duration::from_millis(100);
 
 /// Returns the default of a duration setting. Proposals never go below the default, because a short
 /// measurement misses the occasional pauses of a machine.
