@@ -37,7 +37,7 @@ possible quorum sizes. It proposes a change only if the current value is unsafe 
 never lowers the TTL or a timeout.
 
 A single pause does not change a proposal. If a node stalls twice for longer than node_timeout, \
-the proposal covers that. A short measurement therefore misses rare delays. Before you rely on \
+the proposal covers that, up to 5s. A short measurement misses rare delays. Before you rely on \
 the result, measure for longer and while the nodes are under load.";
 
 const EXAMPLES: &str = "\
