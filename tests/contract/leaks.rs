@@ -7,8 +7,8 @@ use futures::future::try_join_all;
 use redlock_quorum::{Guard, Redlock, Retry};
 
 use crate::support::{
-    LONG, Random, SLACK, all_up, builder, eventually, no_keys, own_process,
-    random_from_environment, resident_bytes, servers, tasks,
+    LONG, Random, SLACK, builder, eventually, no_keys, own_process, random_from_environment,
+    resident_bytes, servers, tasks, tasks_at_rest,
 };
 
 const TEST: &str = "leaks::cancellation_at_any_point_leaks_nothing";
@@ -43,8 +43,7 @@ async fn alone() {
     let mut random = random_from_environment();
     let cluster = servers(3);
     let redlock = builder(&cluster).keep_alive(true).connect().await.unwrap();
-    all_up(&redlock).await;
-    let tasks_at_rest = tasks();
+    let tasks_at_rest = tasks_at_rest(&redlock).await;
 
     cycles(&redlock, WARM_UP, &mut random).await;
     eventually(SLACK, "the renewer has ended", || tasks() == tasks_at_rest).await;

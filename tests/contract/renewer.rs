@@ -8,8 +8,8 @@ use redlock_quorum::{Loss, NodeFailure, NodeVote};
 
 use crate::keep_alive::{KEY, TTL, hold, renewing_client, stays_held};
 use crate::support::{
-    LONG, SLACK, all_up, builder, eventually, everywhere, give_back, lost, now, on_one_thread,
-    plant, run, runtime, servers, tasks,
+    LONG, SLACK, builder, eventually, everywhere, give_back, lost, now, on_one_thread, plant, run,
+    runtime, servers, tasks, tasks_at_rest,
 };
 
 /// The bug: the renewer exited after a released lease, but slept forever after a lost one.
@@ -17,8 +17,7 @@ use crate::support::{
 async fn renewer_exits_when_its_last_lease_ends_for_any_reason() {
     let cluster = servers(3);
     let redlock = renewing_client(&cluster).await;
-    all_up(&redlock).await;
-    let at_rest = tasks();
+    let at_rest = tasks_at_rest(&redlock).await;
     for end in ["released", "dropped", "expired", "denied"] {
         let lock = redlock.lock(KEY).ttl(TTL / 2);
         let guard = lock.keep_alive(end != "expired").await.unwrap();

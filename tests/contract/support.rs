@@ -118,6 +118,15 @@ pub(crate) fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
 }
 
+/// Waits until the runtime's only client has just a supervisor and a connection for each node, and
+/// returns that number of tasks. The task of a closed probe connection can outlive `connect`.
+pub(crate) async fn tasks_at_rest(redlock: &Redlock) -> usize {
+    all_up(redlock).await;
+    let at_rest = 2 * redlock.nodes().len();
+    eventually(SLACK, "the client is at rest", || tasks() == at_rest).await;
+    at_rest
+}
+
 pub(crate) async fn try_lock(redlock: &Redlock, name: impl AsRef<str>) -> Result<Guard, LockError> {
     redlock.mutex(name).unwrap().try_lock().await
 }
