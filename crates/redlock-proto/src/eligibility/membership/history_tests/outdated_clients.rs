@@ -97,6 +97,26 @@ fn two_holders_if_a_later_change_looks_like_a_rollback() {
     assert!(servers.admits("abc") && servers.admits("ghi"));
 }
 
+/// `a` misses its removal. The return to `bcde`, whose quorums overlap those of `abcd`, erases that
+/// change on `d`. Version 0.1.5 refuses `ad` because of the first change, even while `ad` is safe.
+#[test]
+fn two_holders_if_a_later_change_erases_the_record_that_refuses_a_subset() {
+    let mut servers = Servers::after_changes(&["a", "abc", "abcd"]);
+    let subset = servers.clone().job("ad");
+    assert_eq!(subset.refusing_by_released_rule().len(), 1);
+    servers.switch_off("a");
+    servers.serve(&config("abcd>bcde"));
+    servers.start(0);
+    servers.idle();
+    assert!(!servers.clone().admits("ad"));
+    servers.serve(&config("bcde>bcdef"));
+    servers.serve(&config("bcdef>bcde"));
+    servers.idle();
+    assert!(servers.admits("ad"));
+    servers.switch_off("ad");
+    assert!(servers.admits("bcde"));
+}
+
 #[test]
 fn two_holders_if_old_nodes_load_snapshots_and_the_lists_share_no_node() {
     let mut servers = Servers::after_changes(&["abc"]);
