@@ -42,9 +42,9 @@ impl Login {
     /// access token.
     ///
     /// When half of the remaining time has passed, the client calls the provider again, and sends
-    /// the result with `AUTH` on the open connection. Locks are not interrupted. If the provider
-    /// fails, or returns the same token from a cache, the client again waits for half of the
-    /// remaining time, and retries.
+    /// the result with `AUTH` on the open connection. A successful refresh interrupts no lock. If
+    /// the provider fails, or returns the same token from a cache, the client again waits for half
+    /// of the remaining time, and retries.
     #[must_use]
     pub fn expires_at(mut self, expiry: SystemTime) -> Self {
         self.expiry = Some(expiry);
