@@ -12,7 +12,7 @@ use redlock_quorum::{Guard, LockError, Redlock, Retry};
 
 use crate::lock_kinds::Lock;
 use crate::support::{
-    LONG, Random, SLACK, all_up, default_builder, eventually, no_keys, now, origin,
+    LONG, Random, SLACK, TASKS_PER_NODE, all_up, default_builder, eventually, no_keys, now, origin,
     random_from_environment, resident_bytes, servers, tasks,
 };
 
@@ -45,7 +45,6 @@ async fn random_faults_cause_no_violation_or_leak() {
     for redlock in &clients {
         all_up(redlock).await;
     }
-    let tasks_at_rest = tasks();
 
     let stop = Arc::new(AtomicBool::new(false));
     let running = (0..TASKS).map(|id| {
@@ -86,6 +85,7 @@ async fn random_faults_cause_no_violation_or_leak() {
         drop(clients[0].lock(format!("job-{name}")).await.unwrap());
     }
     no_keys(&cluster).await;
+    let tasks_at_rest = CLIENTS * NODES * TASKS_PER_NODE;
     eventually(SLACK, "no task is left behind", || tasks() <= tasks_at_rest).await;
     let megabytes = resident_bytes() / 1024 / 1024;
     assert!(megabytes < 500, "{megabytes} MB");

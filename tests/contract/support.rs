@@ -118,11 +118,14 @@ pub(crate) fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
 }
 
-/// Waits until the runtime's only client has just a supervisor and a connection for each node, and
-/// returns that number of tasks. The task of a closed probe connection can outlive `connect`.
+/// A client at rest has a supervisor and a connection for each node.
+pub(crate) const TASKS_PER_NODE: usize = 2;
+
+/// Waits until the runtime's only client is at rest, and returns its number of tasks. The task of a
+/// closed probe connection can outlive `connect`.
 pub(crate) async fn tasks_at_rest(redlock: &Redlock) -> usize {
     all_up(redlock).await;
-    let at_rest = 2 * redlock.nodes().len();
+    let at_rest = TASKS_PER_NODE * redlock.nodes().len();
     eventually(SLACK, "the client is at rest", || tasks() == at_rest).await;
     at_rest
 }
