@@ -114,3 +114,10 @@ fn a_long_hold_is_named_only_if_its_worker_never_returns() {
     scene.hold(0, "a", 59_250..59_260);
     assert_warnings(&scene, &[]);
 }
+
+#[test]
+fn a_hold_with_a_huge_ttl_causes_no_overflow() {
+    let mut scene = workers(1_000, [59_000; 2]);
+    scene.send(0, 59_500, "SET a token NX PX 9000000000000000");
+    assert_warnings(&scene, &[]);
+}
