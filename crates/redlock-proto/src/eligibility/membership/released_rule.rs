@@ -1,11 +1,12 @@
 //! The rule by which clients of version 0.1.5 read a closed change, for tests of mixed versions.
 
 use super::Membership;
-use crate::NodeRecord;
+use crate::NodeView;
 
-/// Whether a client of version 0.1.5 with `membership` finds itself retired in `record`.
-pub(super) fn is_retired(membership: &Membership, record: &NodeRecord) -> bool {
-    record.memberships.iter().any(|(change, used)| {
+/// Returns the recorded changes by which a client of version 0.1.5 finds itself retired in `view`.
+pub(super) fn retiring_changes(view: &NodeView) -> Vec<Membership> {
+    let membership = &view.announced_membership;
+    let retiring = view.record.memberships.iter().filter(|(change, used)| {
         let Some(next) = change.next.as_ref().filter(|_| used.is_closed()) else {
             return false;
         };
@@ -18,5 +19,6 @@ pub(super) fn is_retired(membership: &Membership, record: &NodeRecord) -> bool {
         membership.intersects_set(&change.present)
             && !uses_next
             && !membership.reliably_intersects(next, &change.present)
-    })
+    });
+    retiring.map(|(change, _)| change.clone()).collect()
 }

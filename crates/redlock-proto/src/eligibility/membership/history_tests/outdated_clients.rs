@@ -97,24 +97,38 @@ fn two_holders_if_a_later_change_looks_like_a_rollback() {
     assert!(servers.admits("abc") && servers.admits("ghi"));
 }
 
-/// `a` misses its removal. The return to `bcde`, whose quorums overlap those of `abcd`, erases that
-/// change on `d`. Version 0.1.5 refuses `ad` because of the first change, even while `ad` is safe.
+/// The return to `bcde`, whose quorums overlap those of `abcd`, erases the removal of `a` on `d`.
+/// Only `a` can then refuse `ad`, and the histories must demand that unless it has missed the change.
+/// Version 0.1.5 refuses `ad` because of the first change, even while `ad` is safe.
 #[test]
 fn two_holders_if_a_later_change_erases_the_record_that_refuses_a_subset() {
-    let mut servers = Servers::after_changes(&["a", "abc", "abcd"]);
-    let subset = servers.clone().job("ad");
-    assert_eq!(subset.refusing_by_released_rule().len(), 1);
-    servers.switch_off("a");
-    servers.serve(&config("abcd>bcde"));
-    servers.start(0);
-    servers.idle();
-    assert!(!servers.clone().admits("ad"));
-    servers.serve(&config("bcde>bcdef"));
-    servers.serve(&config("bcdef>bcde"));
-    servers.idle();
-    assert!(servers.admits("ad"));
-    servers.switch_off("ad");
-    assert!(servers.admits("bcde"));
+    for misses_removal in [true, false] {
+        let mut servers = Servers::after_changes(&["a", "abc", "abcd"]);
+        let (old, current) = (config("abcd").nodes, config("bcde").nodes);
+        let mut subset = Forgotten::all_of(&old, &servers)
+            .find(|former| former.list == config("ad").nodes)
+            .unwrap();
+        if misses_removal {
+            servers.switch_off("a");
+        }
+        servers.serve(&config("abcd>bcde"));
+        if misses_removal {
+            servers.start(0);
+        }
+        servers.idle();
+        assert!(!servers.clone().admits("ad"));
+        servers.serve(&config("bcde>bcdef"));
+        servers.serve(&config("bcdef>bcde"));
+        servers.idle();
+        for list in ["bcde", "bcdef", "bcde"] {
+            subset.miss(&config(list).nodes);
+        }
+        let job = servers.clone().job("ad");
+        assert_eq!(subset.is_excused(&job, &current), misses_removal);
+        assert_eq!(servers.admits("ad"), misses_removal);
+        servers.switch_off("ad");
+        assert!(servers.admits("bcde"));
+    }
 }
 
 #[test]
