@@ -13,6 +13,8 @@ pub enum Version {
     Redis86,
     /// Valkey 8.1.
     Valkey8,
+    /// Valkey 9.2, which according to its manual refuses `SCRIPT LOAD` while memory is full.
+    Valkey92,
     /// Kvrocks 2.14. Its `INFO` lacks most facts, its `SET NX` overwrites a key of another type, its
     /// type errors have the code `ERR`, and it still reports the TTL of an emptied set or hash. As
     /// on Dragonfly, a script may access only the keys that it declares.
@@ -31,8 +33,13 @@ impl Version {
         if field("kvrocks_version").is_some() {
             return Self::Kvrocks;
         }
-        if field("valkey_version").is_some() {
-            return Self::Valkey8;
+        if let Some(version) = field("valkey_version") {
+            let numbers = version.split('.').map(|part| part.parse().unwrap_or(0_u32));
+            return if numbers.lt([9, 2]) {
+                Self::Valkey8
+            } else {
+                Self::Valkey92
+            };
         }
         match field("redis_version").unwrap_or_default() {
             version if version.starts_with("6.") => Self::Redis6,
@@ -47,7 +54,7 @@ impl Version {
     pub(crate) fn is_at_least_7_2(self) -> bool {
         match self {
             Self::Redis6 | Self::Redis7 | Self::Kvrocks => false,
-            Self::Redis8 | Self::Redis86 | Self::Valkey8 => true,
+            Self::Redis8 | Self::Redis86 | Self::Valkey8 | Self::Valkey92 => true,
         }
     }
 

@@ -148,5 +148,6 @@ fn needs_memory(command: &Command, state: &State, sender: CommandSource) -> bool
     let has_written = matches!(sender, CommandSource::Script { has_written: true });
     // Since Redis 8.6, `SUBSCRIBE` is refused while memory is full.
     let is_subscription = command.name == "subscribe" && state.settings.version.is_8_6();
-    is_subscription || command.effect == Adds && !has_written
+    let is_script_load = command.name == "script" && state.settings.version == Version::Valkey92;
+    is_subscription || is_script_load || command.effect == Adds && !has_written
 }

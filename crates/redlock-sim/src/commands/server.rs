@@ -134,6 +134,9 @@ pub(super) fn info(state: &mut State, call: &CommandCall<'_>) -> Reply {
         Version::Valkey8 => {
             "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.1.1\r\nserver_mode:standalone"
         }
+        Version::Valkey92 => {
+            "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.2.0\r\nserver_mode:standalone"
+        }
         Version::Redis6 => "redis_version:6.2.14\r\nredis_mode:standalone",
         Version::Redis7 => "redis_version:7.0.15\r\nredis_mode:standalone",
         Version::Redis8 => "redis_version:8.0.6\r\nredis_mode:standalone",
