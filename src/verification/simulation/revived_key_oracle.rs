@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::network::SimulatedNetwork;
+use super::safety_oracle::Oracle;
 use crate::node::is_acquire_script;
 
 /// The index of a server and the name of a lock.
@@ -24,14 +26,14 @@ struct KeyHistory {
 }
 
 impl RevivalOracle {
-    /// Returns a violation for each token whose key has reappeared, unless `may_come_back` allows
-    /// that for the token. `keys` lists the current keys of all servers, as (server, lock name,
-    /// token). `excuse` gets the server and token of such a key, and returns whether to accept it.
+    /// Returns a violation for each token whose key has reappeared, unless `oracle` allows that, or
+    /// the server has refused the key's release. `keys` lists the current keys of all servers, as
+    /// (server, lock name, token).
     pub(super) fn find_revived_keys(
         &mut self,
         keys: Vec<(usize, &'static str, String)>,
-        may_come_back: impl Fn(&str) -> bool,
-        excuse: impl Fn(usize, &str) -> bool,
+        network: &SimulatedNetwork,
+        oracle: &Oracle,
     ) -> Vec<String> {
         let mut present: BTreeMap<String, BTreeSet<KeyLocation>> = BTreeMap::new();
         for (server, lock, owner) in keys {
@@ -43,10 +45,15 @@ impl RevivalOracle {
             let mut revived = now
                 .intersection(&known.ever_seen)
                 .filter(|place| !known.last_seen.contains(place));
-            let is_over = !may_come_back(owner);
+            let is_over = !oracle.may_key_come_back(owner);
             if is_over
                 && known.was_over
-                && let Some((server, lock)) = revived.find(|(server, _)| !excuse(*server, owner))
+                && let Some((server, lock)) = revived.find(|(server, _)| {
+                    // A slow server can execute a timely restore after the lease has ended. Only
+                    // the release behind that restore removes the key.
+                    !network.servers()[*server].has_refused_release(owner)
+                        && !oracle.use_restore(owner)
+                })
             {
                 violations.push(format!(
                     "server {server} has {lock} of {owner} again, whose lease is over"
