@@ -101,33 +101,17 @@ fn clock_rate_is_reported_only_if_it_certainly_exceeds_the_drift_factor() {
     let message = "its clock rate differs from this machine's by -2.0 %, but clock_drift_factor allows only \
          1 %";
     // The first rate is not certain, and may be within the bound.
-    let table: [(f64, &[&str]); 2] = [(10_400.0, &[]), (-19_994.0, &[message])];
+    let table: [(f64, &[&str]); 3] = [
+        (10_400.0, &[]),
+        (-19_994.0, &[message]),
+        (83_000.0, &["by +8.3 %"]),
+    ];
     for (ppm, expected) in table {
         let mut rate = ClockRate::default();
         rate.ppm = ppm;
         rate.uncertainty_ppm = 500.0;
         let mut measured = <[Measurements; 3]>::default();
         measured[0].clock_rate = Some(rate);
-        assert_findings(measured, expected);
-    }
-}
-
-/// A round trip of 4 ms makes a sample of a second uncertain by 0.4 %.
-#[test]
-fn a_distant_clock_is_reported_only_if_its_rate_certainly_exceeds_the_drift() {
-    let table: [(f64, bool, &[&str]); 4] = [
-        (83_000.0, true, &["by +8.3 %"]),
-        (-83_000.0, true, &["by -8.3 %"]),
-        (13_000.0, true, &[]),
-        (3_000.0, false, &[]),
-    ];
-    for (ppm, is_shown, expected) in table {
-        let mut rate = ClockRate::default();
-        rate.ppm = ppm;
-        rate.uncertainty_ppm = 4_000.0;
-        let mut measured = <[Measurements; 3]>::default();
-        measured[0].clock_rate = Some(rate).filter(clocks::is_rate_meaningful);
-        assert_eq!(measured[0].clock_rate.is_some(), is_shown, "{ppm}");
         assert_findings(measured, expected);
     }
 }

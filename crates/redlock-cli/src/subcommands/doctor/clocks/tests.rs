@@ -3,6 +3,17 @@ use redlock_quorum::Redlock;
 use super::*;
 use crate::node_report::Measurements;
 
+/// A round trip of 4 ms makes a sample of a second uncertain by 0.4 %.
+#[test]
+fn the_rate_of_a_distant_clock_is_meaningful_only_if_it_exceeds_its_uncertainty() {
+    for (ppm, is_meaningful) in [(13_000.0, true), (-83_000.0, true), (3_000.0, false)] {
+        let mut rate = ClockRate::default();
+        rate.ppm = ppm;
+        rate.uncertainty_ppm = 4_000.0;
+        assert_eq!(is_rate_meaningful(&rate), is_meaningful, "{ppm}");
+    }
+}
+
 #[test]
 fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
     let urls = ["redis://a", "redis://b", "redis://c"];
