@@ -2,7 +2,7 @@
 //! `run`.
 
 use redlock_console::output::{Medium, Tone, millis, plain, short};
-use redlock_console::{Exit, quote};
+use redlock_console::{CommandTarget, Exit};
 use redlock_quorum::{
     Holder, Inspection, KeyContent, LockState, NodeInspection, Redlock, SettingsError, Waiter,
     WorkEnd,
@@ -13,8 +13,10 @@ use crate::time_format::{self, format_local_time};
 
 /// Explanation and advice for a lock that cannot be acquired because its key has another Redis
 /// type.
-pub(crate) const OTHER_DATA_ADVICE: &str = "the nodes have a key of another type under this name, probably application data. Do not \
-     delete it; rename the lock in all clients";
+pub(crate) const OTHER_DATA_ADVICE: &str = "the nodes have a key of another type under this name, \
+     probably application data. Do not delete it; rename the lock in all clients, but not in a \
+     rolling deploy, because that would allow two holders; see docs/configuration.md, \"Change \
+     settings in a running fleet\"";
 
 /// The inspected state of one resource name: its lock and its semaphore slots.
 pub(crate) struct InspectedResource {
@@ -205,6 +207,13 @@ pub(crate) fn describe_lock_state(lock: &Inspection) -> String {
             explain_unknown_state(lock)
         );
     }
+    if is_blocked_by_one_acquisition(lock) {
+        return format!(
+            "{key:?} may be held: its keys are not on a quorum of {} nodes, but other nodes may \
+             have lost them",
+            lock.quorum()
+        );
+    }
     let all = lock.nodes().len();
     let keys: Vec<_> = exclusive_keys(lock).map(|(_, owner)| owner).collect();
     let count = keys.len();
@@ -227,25 +236,27 @@ pub(crate) fn describe_lock_state(lock: &Inspection) -> String {
 
 /// Names the keys that keep a lock without a known holder from being acquired, and the remedy.
 /// Returns `None` unless the other nodes are too few for a quorum, and removing the keys would help.
-pub(crate) fn describe_blocking_keys(lock: &Inspection) -> Option<String> {
+pub(crate) fn describe_blocking_keys(lock: &Inspection, target: &CommandTarget) -> Option<String> {
     let keys = exclusive_keys(lock).map(|(node, holder)| {
         let left = format_remaining_time(&holder);
         format!("{} ({holder}, {left})", node.name())
     });
     let keys: Vec<_> = keys.collect();
-    let contents = lock.nodes().filter_map(NodeInspection::content);
-    let free = contents.filter(|one| *one == KeyContent::Nothing).count();
+    let free = count_free_nodes(lock);
     let is_blocked = free < lock.quorum() && lock.quorum() <= free + keys.len();
     if !is_blocked || is_held(lock) {
         return None;
     }
-    // A valid lock on a bare quorum looks like leftover keys while one of its nodes is down.
-    let remedy = if lock.state() == LockState::NotHeld {
+    let remedy = if is_blocked_by_one_acquisition(lock) {
+        "Wait for that, because they may protect a running holder, or a job that has finished"
+            .to_owned()
+    } else if lock.state() == LockState::NotHeld {
         format!(
-            "If no client is using them, they are left over, and `redlock break {}` removes them",
-            quote(lock.resource())
+            "If this command shows the same keys again, they are left over, and {} removes them",
+            target.command("break", Some(lock.resource()))
         )
     } else {
+        // A valid lock on a bare quorum looks like leftover keys while one of its nodes is down.
         "The lock may be held, even for a job that has finished; inspect it again when all nodes \
          vote"
             .to_owned()
@@ -254,6 +265,23 @@ pub(crate) fn describe_blocking_keys(lock: &Inspection) -> Option<String> {
         "keys on {} block the lock until they expire. {remedy}",
         keys.join(", ")
     ))
+}
+
+/// Whether the keys of one acquisition are too few for a quorum, but enough to deny one to all
+/// others. That is how a raised quorum protects a valid lock after nodes have lost its key.
+pub(crate) fn is_blocked_by_one_acquisition(lock: &Inspection) -> bool {
+    let keys: Vec<_> = exclusive_keys(lock).map(|(_, holder)| holder).collect();
+    let free = count_free_nodes(lock);
+    lock.state() == LockState::NotHeld
+        && keys.iter().any(|holder| {
+            let others = keys.iter().filter(|other| !other.is_still(holder));
+            free + others.count() < lock.quorum()
+        })
+}
+
+fn count_free_nodes(lock: &Inspection) -> usize {
+    let contents = lock.nodes().filter_map(NodeInspection::content);
+    contents.filter(|one| *one == KeyContent::Nothing).count()
 }
 
 /// Returns the nodes that have the key of an exclusive lock, each with the key's owner.

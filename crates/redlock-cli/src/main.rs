@@ -9,6 +9,7 @@ mod node_lists;
 mod node_report;
 mod progress;
 mod prometheus;
+mod remedies;
 mod subcommands;
 mod time_format;
 mod usage_errors;

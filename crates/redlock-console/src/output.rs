@@ -134,14 +134,14 @@ impl Medium {
     }
 
     /// Wraps `text` to the terminal's width. The first line is prefixed with `head`, and the others
-    /// are indented.
+    /// are indented. Text in backticks stays on one line, so that a command can be copied.
     pub fn fill(self, head: &str, text: &str) -> String {
         let Self::Terminal { width, .. } = self else {
             return format!("{head}{text}");
         };
         let mut filled = head.to_owned();
         let mut column = head.chars().count();
-        for (i, word) in text.split(' ').enumerate() {
+        for (i, word) in unbreakable_words(text).enumerate() {
             let length = word.chars().count();
             if i > 0 && column + 1 + length > width {
                 let _ = write!(filled, "\n{:INDENT$}", "");
@@ -155,6 +155,19 @@ impl Medium {
         }
         filled
     }
+}
+
+/// Splits `text` at its spaces, except for those between a pair of backticks.
+fn unbreakable_words(text: &str) -> impl Iterator<Item = &str> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let code = text.strip_prefix('`').and_then(|code| code.find('`'));
+        let from = code.map_or(0, |length| length + 1);
+        let end = text[from..].find(' ').map_or(text.len(), |at| from + at);
+        rest = text.get(end + 1..);
+        Some(&text[..end])
+    })
 }
 
 /// Returns the terminal's width, or a default if the terminal reports 0. It reports 0 if its size

@@ -1,7 +1,7 @@
 //! Masking of passwords in command-line arguments that messages quote, and in output.
 
 /// The placeholder for a masked password.
-const HIDDEN: &str = "***";
+pub(crate) const HIDDEN: &str = "***";
 /// The name suffix of the settings and options that hold passwords.
 const PASSWORD: &str = "password";
 /// The forms of the parameter that has the password in the URL of a Unix socket.

@@ -9,10 +9,9 @@ use std::time::Duration;
 use redlock_quorum::{Redlock, RedlockBuilder, Settings};
 
 use crate::failure::Failure;
-use crate::shell_quote::quote;
 
 /// The environment variable that names the settings file if `--config` is not given.
-const FILE_VARIABLE: &str = "REDLOCK_CONFIG";
+pub(crate) const FILE_VARIABLE: &str = "REDLOCK_CONFIG";
 
 /// Builds the closing section of a subcommand's help: its `examples`, followed by the sources of
 /// settings.
@@ -32,7 +31,7 @@ Environment:
                   REDLOCK_RETRY__FIRST=10ms for retry.first";
 
 /// Sources of the settings. Has no `Debug`, because URLs hold passwords.
-#[derive(Default, clap::Args)]
+#[derive(Clone, Default, clap::Args)]
 pub struct NodeArgs {
     #[arg(
         long = "node",
@@ -115,10 +114,10 @@ impl NodeArgs {
 
     /// Applies the settings from the file, the environment and the options on top of `builder`.
     pub fn over(self, mut builder: RedlockBuilder) -> RedlockBuilder {
-        let Self { nodes, config, set } = self;
-        if let Some(file) = config.or_else(file_of_environment) {
+        if let Some(file) = self.file() {
             builder = builder.file(file);
         }
+        let Self { nodes, set, .. } = self;
         builder = builder.environment();
         if !nodes.is_empty() {
             builder = builder.flag("--node", "nodes", &nodes.join(","));
@@ -128,12 +127,18 @@ impl NodeArgs {
         })
     }
 
-    /// Returns `--config FILE` with a trailing space, for use in a suggested command line. Empty if
-    /// the option was not given.
-    pub fn config_option(&self) -> String {
-        let file = self.config.as_ref();
-        file.map(|file| format!("--config {} ", quote(&file.to_string_lossy())))
-            .unwrap_or_default()
+    /// Returns the settings file that `--config` or the environment names.
+    pub(crate) fn file(&self) -> Option<PathBuf> {
+        self.config.clone().or_else(file_of_environment)
+    }
+
+    /// Returns the text that `--set` or `--node` gives to the setting `name`.
+    pub(crate) fn option_value(&self, name: &str) -> Option<String> {
+        match self.set.iter().rfind(|(setting, _)| setting == name) {
+            Some((_, value)) => Some(value.clone()),
+            None if name == "nodes" && !self.nodes.is_empty() => Some(self.nodes.join(",")),
+            None => None,
+        }
     }
 
     /// Overrides `--config` with `file`, unless that is `None`.

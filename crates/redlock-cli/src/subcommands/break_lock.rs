@@ -276,6 +276,7 @@ fn is_among(holder: &Holder, former: &[Holder]) -> bool {
 impl Target {
     fn is_state_unknown(&self) -> bool {
         self.before.state() == LockState::Unknown
+            || holder_format::is_blocked_by_one_acquisition(&self.before)
     }
 
     /// Whether the holder has recorded that its work has ended.
@@ -385,10 +386,10 @@ impl BreakResult {
                         self.new_holder_clause()
                     )
                 }
-                LockState::NotHeld => {
+                LockState::NotHeld if !holder_format::is_blocked_by_one_acquisition(before) => {
                     format!("the keys of {key:?} were removed; they did not form a quorum")
                 }
-                LockState::Unknown | _ => {
+                LockState::NotHeld | LockState::Unknown | _ => {
                     format!("the keys of {key:?} were removed; if the lock was held, it is broken")
                 }
             },

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redlock_console::output::{Format, Medium, Table, millis, plain, short};
 use redlock_console::settings::{NodeArgs, after_help, checked};
-use redlock_console::{Exit, Failure};
+use redlock_console::{CommandTarget, Exit, Failure};
 use redlock_quorum::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter};
 use serde_json::{Value, json};
 
@@ -49,6 +49,7 @@ pub(crate) struct Args {
 struct InspectView {
     found: InspectedResource,
     answer: HoldStatus,
+    target: CommandTarget,
     /// The node states that `--watch` shows below the lock.
     nodes: Vec<SurveyedNode>,
 }
@@ -61,7 +62,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         slots,
         key,
     } = args;
-    let settings = checked(nodes.builder().only_looks())?;
+    let settings = checked(nodes.clone().builder().only_looks())?;
+    let target = CommandTarget::new(&nodes, &settings);
     let redlock = settings.clone().connect().await;
     let refresh = async || {
         let mut found = InspectedResource::inspect(&redlock, &key, slots).await?;
@@ -77,6 +79,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         Ok(InspectView {
             found,
             answer,
+            target: target.clone(),
             nodes,
         })
     };
@@ -107,7 +110,7 @@ impl View for InspectView {
         // All slots were queried together, so the first slot's node failures stand for all of them.
         text += &holder_format::failure_lines(slots.first().unwrap_or(lock), medium);
         let _ = writeln!(text, "{}", medium.fill("", &summary));
-        if let Some(keys) = holder_format::describe_blocking_keys(lock) {
+        if let Some(keys) = holder_format::describe_blocking_keys(lock, &self.target) {
             let _ = writeln!(text, "{}", medium.fill("", &keys));
         }
         if let LockState::Held(holder) = lock.state()

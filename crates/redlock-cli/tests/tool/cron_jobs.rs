@@ -22,7 +22,7 @@ fn repeating_a_job_on_a_terminal_shows_how_the_last_run_ended() {
     assert_like(
         &message,
         &format!(
-            "{ended} run `redlock break nightly`, and then repeat this command without --hold-at-least…"
+            "{ended} run `…redlock break …nightly`, and then repeat this command without --hold-at-least…"
         ),
     );
     assert!(!scene.has("ran"));
@@ -74,7 +74,7 @@ fn a_skipped_run_is_reported_only_if_the_lock_is_old_relative_to_hold_at_least()
     for (name, message) in [
         (
             "nightly",
-            "…held by web-3, and has been for …nothing was run…terminate it with `redlock break nightly`…max_hold…",
+            "…held by web-3, and has been for …nothing was run…terminate it with `…redlock break …nightly`…max_hold…",
         ),
         ("repeated", "…\"repeated\" ended at …nothing was run…"),
     ] {

@@ -68,13 +68,31 @@ fn inspect_names_leftover_keys_that_block_a_lock_and_the_remedy() {
     scene.redis(1, "SET k earlier PX 600000");
     let [first, second] = [0, 1].map(|node| scene.name(node));
     let keys = format!("keys on {first} (another, …), {second} (earlier, …) block the lock");
-    let remedy = "…left over, and `redlock break k` removes them\n";
+    let remedy = "…left over, and `…redlock break … k` removes them\n";
     let summary = "…on 2 of 3 nodes belong to different acquisitions…";
     let ended = scene.run("inspect k");
     ended.prints(1, &format!("{summary}\n{keys}{remedy}"));
     scene.run("break --yes k").ends(0);
     let ended = scene.run("inspect k");
     ended.prints(1, "…3 of 3 nodes report it as free, and the quorum is 2\n");
+}
+
+/// A quorum of 4 in 5 keeps a lock exclusive after two nodes have lost its key, also beside the key
+/// of a rival's attempt. Removing the other three keys lets a second holder in.
+#[test]
+fn keys_by_which_a_raised_quorum_protects_a_lock_are_not_called_leftovers() {
+    let scene = Scene::new(5);
+    scene.hold("k", &[0, 1, 2]);
+    for command in ["DEL k", "SET k rival PX 600000"] {
+        scene.redis(3, command);
+        let ended = scene.run("inspect --set=quorum=4 k");
+        ended.prints(1, "…\"k\" may be held…");
+        for advice in ["nobody holds", "left over", "break"] {
+            assert!(!ended.stdout.contains(advice), "{ended:?}");
+        }
+    }
+    let prompt = scene.type_at("break --set=quorum=4 k", "n\n", 1);
+    assert_like(&prompt, "…The lock may be held. …run again.…");
 }
 
 /// A lock is on two of three nodes, and one of the two stops. The remaining key must not pass for a

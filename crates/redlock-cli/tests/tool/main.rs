@@ -46,6 +46,7 @@ mod monitor;
 mod named_block;
 mod operations;
 mod plain_redlock;
+mod printed_commands;
 mod processes;
 mod quarantine;
 mod released;

@@ -96,7 +96,6 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         exit: conflict_exit_code.map_or(Exit::CONTENDED, Exit::chosen),
         hold_at_least,
         began: clock::now(),
-        config: common.config_option(),
     };
     let began = redlock_console::processes::now();
     // With `--conflict-exit-code 0`, the user expects only one host to run the job. The wait must
@@ -123,10 +122,10 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             };
             let taken = match taken {
                 Ok(Some(taken)) => taken,
-                Ok(None) => return Err(skipping.held_failure(redlock, kind, &keys, None).await),
+                Ok(None) => return Err(skipping.held_failure(client, kind, &keys, None).await),
                 Err(error) => {
                     return Err(skipping
-                        .failure_from_error(redlock, kind, &keys, error)
+                        .failure_from_error(client, kind, &keys, error)
                         .await);
                 }
             };

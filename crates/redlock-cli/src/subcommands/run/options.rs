@@ -5,7 +5,7 @@ use std::time::Duration;
 use redlock_console::processes::Reaper;
 use redlock_console::settings::{NodeArgs, duration};
 use redlock_console::signals::{ALL, Signals};
-use redlock_console::{Exit, Failure, Report};
+use redlock_console::{CommandTarget, Exit, Failure, Report};
 use redlock_quorum::{Redlock, Settings, SettingsError};
 use rustix::process::Signal;
 
@@ -56,6 +56,7 @@ pub(super) struct CommonArgs {
 pub(super) struct Client {
     pub(super) redlock: Redlock,
     pub(super) settings: Settings,
+    pub(super) target: CommandTarget,
     pub(super) ending: TerminationPolicy,
     pub(super) other_lists: ConflictPolicy,
     pub(super) report: Report,
@@ -82,11 +83,6 @@ impl ProcessEvents {
 }
 
 impl CommonArgs {
-    /// Returns the `--config` option, for use in a suggested command line.
-    pub(super) fn config_option(&self) -> String {
-        self.nodes.config_option()
-    }
-
     /// Connects, runs `work`, and shuts the client down. `wait` overrides the setting `max_wait`.
     pub(super) async fn with_client(
         self,
@@ -105,6 +101,7 @@ impl CommonArgs {
         } else {
             ConflictPolicy::Refused
         };
+        let nodes = self.nodes.clone();
         let settings = self.into_settings(wait)?;
         let mut events = ProcessEvents {
             signals: Signals::listen(ALL)?,
@@ -119,6 +116,7 @@ impl CommonArgs {
         };
         let client = Client {
             redlock,
+            target: CommandTarget::new(&nodes, &settings),
             settings,
             ending,
             other_lists,

@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use redlock_console::output::{setting, short};
-use redlock_console::{Audience, Exit, Failure, clock, quote};
+use redlock_console::{Audience, CommandTarget, Exit, Failure, clock};
 use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 
 use super::locks::LockKind;
+use super::options::Client;
 use crate::holder_format;
+use crate::remedies::MOVED_LOCKS_WARNING;
 
 /// Used to decide whether two hosts are executing the same scheduled run. Start times within one
 /// run differ by at most `--hold-at-least / SAME_RUN_DIVISOR`. Different runs are further apart,
@@ -22,8 +24,6 @@ pub(super) struct SkipContext {
     pub(super) hold_at_least: Option<Duration>,
     /// When this run began, from [`clock::now`].
     pub(super) began: u64,
-    /// The `--config` option, for use in suggested commands.
-    pub(super) config: String,
 }
 
 impl SkipContext {
@@ -42,7 +42,7 @@ impl SkipContext {
     /// Converts the error of a failed attempt into a [`Failure`].
     pub(super) async fn failure_from_error(
         &self,
-        redlock: &Redlock,
+        client: &Client,
         kind: LockKind,
         keys: &[String],
         error: LockError,
@@ -50,14 +50,14 @@ impl SkipContext {
         if !error.is_contended() {
             return error.into();
         }
-        self.held_failure(redlock, kind, keys, Some(&error)).await
+        self.held_failure(client, kind, keys, Some(&error)).await
     }
 
     /// Builds the failure for a lock that another owner holds. The message names that owner where
     /// possible.
     pub(super) async fn held_failure(
         &self,
-        redlock: &Redlock,
+        client: &Client,
         kind: LockKind,
         keys: &[String],
         error: Option<&LockError>,
@@ -70,7 +70,7 @@ impl SkipContext {
         keys.sort_unstable();
         keys.dedup();
         let resource = keys.join(", ");
-        let found = inspect_locks(redlock, kind, &keys).await;
+        let found = inspect_locks(&client.redlock, kind, &keys).await;
         if let Some(data) = found.iter().find(|lock| lock.is_other_data()) {
             return Failure::OtherData {
                 key: data.resource().to_owned(),
@@ -78,14 +78,14 @@ impl SkipContext {
                 exit: self.exit,
             };
         }
-        let blocker = self.select_blocker(kind, &found);
+        let blocker = self.select_blocker(&client.target, kind, &found);
         let text = match &blocker {
             Some(Blocker {
                 holder,
                 break_command: freed_by,
                 ..
             }) if holder.ended().is_some() => format!(
-                "{}; nothing was run. To rerun the job now, run `{freed_by}`, and then repeat \
+                "{}; nothing was run. To rerun the job now, run {freed_by}, and then repeat \
                  this command without --hold-at-least",
                 describe_holders(kind, &found, taken)
             ),
@@ -94,8 +94,9 @@ impl SkipContext {
                 break_command: freed_by,
                 ..
             }) if holder.remaining().is_none() => format!(
-                "{}; nothing was run. If the key is application data, rename the lock. Otherwise \
-                 remove the key with `{freed_by}`",
+                "{}; nothing was run. The key may be application data, which must not be deleted. \
+                 Only if you know that it is a lock, remove it with {freed_by}. Otherwise \
+                 rename the lock. {MOVED_LOCKS_WARNING}",
                 describe_holders(kind, &found, taken)
             ),
             Some(Blocker {
@@ -104,7 +105,7 @@ impl SkipContext {
                 is_of_earlier_run: true,
             }) => format!(
                 "is held by {}, and has been for {}; nothing was run. If that run hangs, \
-                 terminate it with `{freed_by}`. To terminate long runs automatically, set \
+                 terminate it with {freed_by}. To terminate long runs automatically, set \
                  max_hold",
                 holder.owner(),
                 short(holder.held().unwrap_or_default())
@@ -134,23 +135,27 @@ impl SkipContext {
     }
 
     /// Selects the holder to report, preferring one that belongs to an earlier scheduled run.
-    fn select_blocker(&self, kind: LockKind, found: &[Inspection]) -> Option<Blocker> {
+    fn select_blocker(
+        &self,
+        target: &CommandTarget,
+        kind: LockKind,
+        found: &[Inspection],
+    ) -> Option<Blocker> {
         let mut blockers: Vec<Blocker> = Vec::new();
         for (number, lock) in found.iter().enumerate() {
-            let option = match kind {
-                LockKind::Slots(_) => format!("--slot {number} "),
+            let subcommand = match kind {
+                LockKind::Slots(_) => format!("break --slot {number}"),
                 LockKind::Shared | LockKind::Exclusive if is_held_by_readers(lock) => {
-                    "--readers ".to_owned()
+                    "break --readers".to_owned()
                 }
-                LockKind::Shared | LockKind::Exclusive => String::new(),
+                LockKind::Shared | LockKind::Exclusive => "break".to_owned(),
             };
-            let name = quote(lock.resource());
             blockers.extend(
                 holder_format::current_holders(lock)
                     .into_iter()
                     .map(|holder| Blocker {
                         is_of_earlier_run: self.is_of_earlier_run(&holder),
-                        break_command: format!("redlock break {}{option}{name}", self.config),
+                        break_command: target.command(&subcommand, Some(lock.resource())),
                         holder,
                     }),
             );

@@ -1,0 +1,7 @@
+//! Sentences that the remedies of several subcommands share. See CONTRIBUTING.md, "Remedies".
+
+/// The end of each remedy that gives locks other nodes, another database or another name. The
+/// library's advice has the same words.
+pub(crate) const MOVED_LOCKS_WARNING: &str = "Do not move locks to other nodes, databases or \
+     names by simply redeploying their clients, because a lock could get a second holder; follow \
+     docs/configuration.md, \"Change settings in a running fleet\".";

@@ -1,0 +1,111 @@
+//! The `redlock` command lines that messages suggest.
+//!
+//! A user pastes such a command into another shell, whose directory and variables may select other
+//! nodes or another prefix. The command therefore repeats the sources of this process's settings,
+//! and clears the variables that could redirect it.
+
+use std::env;
+use std::path::{self, Path};
+
+use redlock_quorum::{Setting, SettingOrigin, Settings};
+
+use crate::redact::{HIDDEN, mask_passwords};
+use crate::settings::{FILE_VARIABLE, NodeArgs};
+use crate::shell_quote::quote;
+
+/// The settings that decide which keys a lock's name stands for.
+const SELECTING: [&str; 3] = ["nodes", "next_nodes", "key_prefix"];
+
+/// The settings that are not repeated: passwords, and those that only concern holding a lock.
+const OMITTED: [&str; 7] = [
+    "password",
+    "sentinel_password",
+    "fencing",
+    "keep_alive",
+    "max_hold",
+    "max_wait",
+    "owner",
+];
+
+/// The words that make a command act on this process's nodes and prefix.
+#[derive(Clone, Debug, Default)]
+pub struct CommandTarget {
+    /// Assignments such as `REDLOCK_NODES=`. An empty variable counts as not set.
+    cleared: Vec<String>,
+    options: Vec<String>,
+    has_masked_password: bool,
+}
+
+impl CommandTarget {
+    /// Creates the target of `settings`, which were loaded from `args`.
+    pub fn new(args: &NodeArgs, settings: &Settings) -> Self {
+        let mut target = Self::default();
+        match args.file() {
+            Some(file) => target.push_option("--config", &absolute(&file)),
+            None => target.cleared.push(format!("{FILE_VARIABLE}=")),
+        }
+        for setting in Setting::all().filter(|setting| !OMITTED.contains(&setting.name())) {
+            let name = setting.name();
+            if let Some(value) = value_to_repeat(setting, args, settings) {
+                target.has_masked_password |= name.ends_with("nodes") && value.contains(HIDDEN);
+                target.push_option("--set", &format!("{name}={value}"));
+            } else if SELECTING.contains(&name) {
+                target.cleared.push(format!("{}=", setting.variable()));
+            }
+        }
+        target
+    }
+
+    fn push_option(&mut self, option: &str, value: &str) {
+        self.options.push(format!("{option} {}", quote(value)));
+    }
+
+    /// Formats a command in backticks. `subcommand` includes its own options, as in
+    /// `break --readers`, and `lock` is the name of the lock that it needs, if any.
+    pub fn command(&self, subcommand: &str, lock: Option<&str>) -> String {
+        let mut words = self.cleared.clone();
+        words.push(format!("redlock {subcommand}"));
+        words.extend_from_slice(&self.options);
+        if lock.is_some_and(|name| name.starts_with('-')) {
+            words.push("--".to_owned());
+        }
+        words.extend(lock.map(quote));
+        let command = words.join(" ");
+        if self.has_masked_password {
+            format!("`{command}` (with the password in place of {HIDDEN})")
+        } else {
+            format!("`{command}`")
+        }
+    }
+}
+
+/// Returns the value of a setting, unless it comes from the file or is the default.
+fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> Option<String> {
+    let name = setting.name();
+    let variable = env::var(setting.variable()).ok();
+    let variable = variable.filter(|value| !value.is_empty());
+    let variable = variable.map(|value| value.trim_end_matches(['\r', '\n']).to_owned());
+    let given = args.option_value(name).or(variable);
+    let Some((_, shown, origin)) = settings.effective().find(|(one, ..)| one.name() == name) else {
+        // An empty prefix or list is not shown, but overrides that of the file.
+        return given.filter(|_| SELECTING.contains(&name));
+    };
+    if matches!(origin, SettingOrigin::Default | SettingOrigin::File { .. }) {
+        return None;
+    }
+    // The library masks more than passwords: also the name of a password's file or variable, and
+    // it shows a login in each URL even if that comes from other settings.
+    match given {
+        Some(text) if mask_passwords(&text) != text => Some(shown),
+        Some(file) if name.ends_with("_file") => Some(absolute(Path::new(&file))),
+        Some(variable) if name.ends_with("_env") => Some(variable),
+        Some(urls) if name.ends_with("nodes") => Some(urls.lines().collect::<Vec<_>>().join(",")),
+        Some(_) | None => Some(shown),
+    }
+}
+
+/// Symbolic links are kept, because a deploy may replace their targets.
+fn absolute(file: &Path) -> String {
+    let absolute = path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    absolute.to_string_lossy().into_owned()
+}
