@@ -18,6 +18,11 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Shell integration", &["completions", "man"]),
 ];
 
+/// Where the pages that messages name are, because they are not installed with the binary.
+const MANUAL: &str = "\
+Messages name pages of the manual, such as docs/operations.md. The directory
+docs/ is in the source of redlock-quorum, and is not installed with this tool.";
+
 /// Replaces clap's alphabetical list of subcommands with the grouped list.
 pub(crate) fn group_subcommands(command: Command) -> Command {
     let heading = *command.get_styles().get_header();
@@ -37,7 +42,7 @@ pub(crate) fn group_subcommands(command: Command) -> Command {
     }
     let _ = write!(
         text,
-        "\n{heading}Options:{heading:#}\n{{options}}{{after-help}}"
+        "\n{heading}Options:{heading:#}\n{{options}}{{after-help}}\n\n{MANUAL}"
     );
     command.help_template(text)
 }

@@ -60,8 +60,9 @@ pub(crate) struct CopiedNodes {
 impl CopiedNodes {
     pub(crate) const DESCRIPTION: &str = "one of these servers has a copy of the other's data. A client that uses both puts one \
          of them in quarantine, and may choose the original";
-    pub(crate) const ADVICE: &str = "Run `DEL redlock-quorum:node` on the copy only, in the database of the locks. That key \
-         holds no application data. In a Redis Cluster, it has the prefix {redlock-quorum}.";
+    pub(crate) const ADVICE: &str = "The copy needs a node record of its own. Do not delete the \
+         record on the original, which can stop locking; follow docs/operations.md, \"A new \
+         server has a copy of a node\".";
 
     /// Finds the first such group among the connected nodes.
     pub(crate) fn detect(nodes: &[NodeStatus]) -> Option<Self> {
@@ -86,8 +87,9 @@ pub(crate) struct PossiblyMovedNodes {
 }
 
 impl PossiblyMovedNodes {
-    pub(crate) const ADVICE: &str = "Compare `nodes` with the settings of the other clients. If they have replaced this node \
-         with another server, use that server too, and do not start the old one.";
+    pub(crate) const ADVICE: &str = "Compare `nodes` with the settings of the other clients. If \
+         they have replaced this node with another server, copy both `nodes` and `next_nodes` \
+         from them, and do not start the old server.";
 
     pub(crate) fn detect(nodes: &[NodeStatus]) -> Option<Self> {
         let lists = nodes.iter().flat_map(NodeStatus::lists);

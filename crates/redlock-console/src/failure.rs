@@ -63,7 +63,8 @@ pub enum Failure {
     /// An enclosing `redlock run` process holds the lock.
     #[error(
         "{key:?} is held by the enclosing `redlock run` (process {pid}), so waiting for it would \
-         deadlock. Remove the inner `redlock run`, or give it another key"
+         deadlock. Let the enclosing command call the work directly. Do not remove the inner \
+         `redlock run`, or change its key, in a script that also runs alone"
     )]
     Nested {
         /// The lock's name.
@@ -296,12 +297,16 @@ fn format_lock_error(error: &LockError) -> String {
         reason @ LockError::ClockSkew { .. } => {
             format!(
                 "{reason}. If there is only one node, the node's clock may be the one that is \
-                 wrong"
+                 wrong. Stepping a node's clock can end locks; see docs/operations.md, \"Correct \
+                 a clock\""
             )
         }
-        reason @ (LockError::OtherPermits { .. } | LockError::FenceTooHigh { .. }) => {
-            reason.to_string()
-        }
+        reason @ LockError::FenceTooHigh { .. } => format!(
+            "{reason}\n  Do not run only that command: a store that has seen the high token would \
+             reject all later holders, and the name may need quotes. Follow \
+             docs/troubleshooting.md, \"Other errors\"."
+        ),
+        reason @ LockError::OtherPermits { .. } => reason.to_string(),
         reason @ (LockError::Timeout { .. } | LockError::ShutDown | _) => {
             Failure::Internal(reason.to_string()).to_string()
         }
@@ -372,11 +377,11 @@ fn format_other_lists_error(nodes: &[String], clients: &str) -> String {
         let _ = write!(text, "\n  {node}");
     }
     let _ = write!(text, "\n  {clients}");
-    text + "\n  The command was not run. Configure all clients with the same nodes and quorum; \
-         `redlock doctor` shows what the other clients use and how to resolve the conflict. If \
-         they belong to another service that shares no locks with this one, give each service its \
-         own database number, as in redis://host/1. To run the command anyway, pass \
-         --allow-other-lists."
+    format!(
+        "{text}\n  The command was not run, because it could overlap with another holder; \
+         --allow-other-lists accepts that risk. {}",
+        NodeFailure::NodesInDispute.advice()
+    )
 }
 
 fn format_lock_lost(key: &str, command: ExitStatus, loss: Option<&Loss>) -> String {

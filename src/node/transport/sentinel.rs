@@ -80,18 +80,18 @@ impl DiscoveryProtocol for Sentinels {
         } else if asked < majority {
             format!(
                 "the URL lists only {asked} of {all} sentinels; list all of them, or allow their \
-                 discovery with +sentinel|myid and +sentinel|sentinels, and remove those that no \
-                 longer exist with `SENTINEL RESET`"
+                 discovery with +sentinel|myid and +sentinel|sentinels; a removed sentinel still \
+                 counts"
             )
         } else if asked < all {
             format!(
-                "the URL lists only {asked} of {all} sentinels; list all of them, and remove \
-                 those that no longer exist with `SENTINEL RESET`"
+                "the URL lists only {asked} of {all} sentinels; list all of them; a removed \
+                 sentinel still counts"
             )
         } else if knowing < majority {
             format!(
                 "{knowing} of {all} know the service {service:?}, but {majority} are needed; a \
-                 removed sentinel counts until `SENTINEL RESET`"
+                 removed sentinel still counts"
             )
         } else {
             format!(

@@ -19,6 +19,8 @@ pub(crate) struct ConflictingList {
     was_first: bool,
     /// Whether a membership change has replaced this list.
     pub(crate) is_outdated: bool,
+    /// Whether a membership change has replaced our list, whose age then says nothing.
+    is_ours_outdated: bool,
     /// Whether this list stops the nodes' votes from counting for our list. See [`ListInUse`].
     pub(crate) keeps_ours_out: bool,
 }
@@ -28,15 +30,17 @@ impl ConflictingList {
     pub(crate) fn advice(&self) -> &'static str {
         if self.is_outdated {
             "Their list is from before a membership change. Stop these clients, or redeploy them \
-             with the current list."
+             with both `nodes` and `next_nodes` as the current clients have them."
+        } else if self.is_ours_outdated {
+            NodeFailure::NodesGivenUp.advice()
         } else if self.keeps_ours_out {
             NodeFailure::NodesLeftOut.advice()
         } else if self.was_first {
-            "Correct `nodes` and `quorum` in this host's settings, because the other clients' \
-             list was in use first."
+            "Correct `nodes`, `next_nodes` and `quorum` in this host's settings, because the \
+             other clients' list was in use first."
         } else {
-            "Correct `nodes` and `quorum` in the other clients' settings and restart them, \
-             because this host's list was in use first."
+            "Correct `nodes`, `next_nodes` and `quorum` in the other clients' settings and \
+             restart them, because this host's list was in use first."
         }
     }
 }
@@ -73,6 +77,11 @@ fn collect_lists(
     conflicts: impl Fn(&ListInUse) -> bool,
 ) -> Vec<ConflictingList> {
     let outdated = OutdatedClients::detect(nodes, settings);
+    let is_ours_outdated = nodes.iter().any(|node| {
+        let mut ours = node.lists().iter().filter(|list| list.is_ours);
+        node.failure() == Some(&NodeFailure::NodesGivenUp)
+            || ours.any(|list| outdated.contains(&list.list))
+    });
     let mut found: Vec<ConflictingList> = Vec::new();
     for node in nodes {
         let lists = node.lists().iter();
@@ -85,6 +94,7 @@ fn collect_lists(
                     nodes: vec![name],
                     was_first: is_older_than_our_list(list, node),
                     is_outdated: outdated.contains(&list.list),
+                    is_ours_outdated,
                     keeps_ours_out: list.keeps_ours_out,
                 }),
             }

@@ -36,14 +36,16 @@ pub(crate) struct OutdatedList {
 }
 
 impl OutdatedClients {
-    pub(crate) const ADVICE: &str = "If that was after the end of your last deploy, a client has missed the deploy or was \
-         rolled back. Stop that client, or redeploy it with the current list as `nodes` and \
-         without `next_nodes`. It can stop other clients, or hold a lock at the same time. \
-         What removed nodes have seen shows only if this command has both lists.";
-    pub(crate) const REFUSAL_ADVICE: &str = "Keep this host's settings: an outdated client has probably repeated an earlier \
-         membership change. Stop or redeploy that client, and wait 35 s. If the nodes still \
-         refuse this list, make sure that no outdated client can start again, and run \
-         `redlock nodes forget`.";
+    pub(crate) const ADVICE: &str = "If that was after the end of your last deploy, a client has \
+         missed the deploy or was rolled back. Stop that client, or redeploy it with both `nodes` \
+         and `next_nodes` as the current clients have them. It can stop other clients, or hold a \
+         lock at the same time. What removed nodes have seen shows only if this command has both \
+         lists.";
+    pub(crate) const REFUSAL_ADVICE: &str = "Keep this host's settings: an outdated client has \
+         probably repeated an earlier membership change. Stop or redeploy that client, and wait \
+         35 s. If the nodes still refuse this list, do not simply clear their records, which \
+         would admit outdated clients again; follow docs/operations.md, \"Clients have no votes \
+         after a change\".";
 
     pub(crate) fn detect(nodes: &[NodeStatus], settings: &Settings) -> Self {
         let records: Vec<_> = nodes.iter().map(Entry::all_of).collect();

@@ -18,10 +18,11 @@ const ABOUT: &str = "\
 Declare nodes as new, so that they can grant locks immediately
 
 An empty node is either new or has lost its data, including the locks that it granted. Clients \
-cannot tell which, so they put the node in quarantine: it does not count towards the quorum \
-until every lock that it may have lost has expired. Run this command once when you set up new \
-nodes, to skip that quarantine. You thereby confirm that no client holds a lock on them. The \
-command refuses a node whose data shows that it is not new.
+cannot tell which, so they put the node in quarantine: it does not count towards the quorum until \
+every lock that it may have lost has expired. Run this command once when you set up new nodes, to \
+skip that quarantine. Never run it after a restart or a flush, or for a server that replaces \
+another, because a lock could get a second holder. The command refuses a node whose data shows \
+that it is not new.
 
 A node stays declared across restarts only if it is durable (`appendonly yes` and `appendfsync \
 always`) and has no replicas. The command does not end a quarantine that has another cause, such \
@@ -34,9 +35,9 @@ Examples:
   redlock init --yes --json | jq '.nodes[] | select(.votes | not)'";
 
 /// Explains the consequences of the declaration. Shown before the prompt.
-const WARNING: &str = "Answer yes only if no client can hold a lock on these nodes. If a node lost its data while a \
-     lock was held, a second client could acquire the same lock. When in doubt, wait until the \
-     quarantine is over; the nodes then count towards the quorum automatically.";
+const WARNING: &str = "The quarantine ends by itself. Answer yes only if no client has ever \
+     locked at these addresses, and never for a server that replaces another. If a node lost its \
+     data while a lock was held, a second client could acquire the same lock.";
 
 /// The options of `redlock init`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -219,15 +220,12 @@ fn node_outcome(node: &NodeDeclaration) -> NodeOutcome {
         Ok(Declared::HoldsLocks) => (
             "refused",
             Tone::Bad,
-            format!(
-                ": it has a key with an expiry, which may be a lock; wait until all such keys \
-                 have expired, or use a dedicated server for locks{vote}"
-            ),
+            format!(": it has a key with an expiry, which may be a lock{vote}"),
         ),
         Ok(Declared::TooManyKeys) => (
             "refused",
             Tone::Bad,
-            format!(": it has too many keys to be new; use a dedicated server for locks{vote}"),
+            format!(": it has too many keys to be new{vote}"),
         ),
         Ok(_) => ("refused", Tone::Bad, vote),
         Err(failure) => (

@@ -160,8 +160,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
             redlock.shutdown().await;
             report.notice(format_args!(
                 "stopped before the nodes recovered. These locks have no holder, but may stay on \
-                 the nodes until they expire: {names}. Check each with `redlock inspect NAME`, \
-                 and remove it with `redlock break NAME`"
+                 the nodes until they expire: {names}. Wait for that. Do not break them by name \
+                 alone, because other clients may acquire them meanwhile; see docs/serve.md, \
+                 \"Deployment\""
             ));
             return Ok(Exit::SUCCESS);
         }

@@ -72,13 +72,18 @@ fn members_reports_each_stage_of_a_node_list_change() {
     stage(&scene, &next, 0, "steady");
     scene.run(&format!("members {former}")).prints(
         1,
-        "…change done…\ntoo late: …copy `nodes` from the other clients…",
+        "…change done…\ntoo late: …copy both `nodes` and `next_nodes`…",
     );
+    // The retired list was in use first, but its host must not blame the current clients.
+    let _service = scene.start(&format!("run {next} --wait=10m held -- sleep 600"));
+    job(&scene, &next);
+    let forget = scene.run(&format!("nodes forget --yes {former}"));
+    forget.tells(78, "…has retired this node list…");
 }
 
 /// The order of events: the list grows from one node to three, all clients stop, and the operator
-/// goes back to the first node alone. The node refuses that list for good, and the advice did not
-/// name the command that ends the refusal.
+/// goes back to the first node alone. The node refuses that list for good, so the advice must
+/// name the procedure that ends the refusal.
 #[test]
 fn clients_of_a_retired_list_are_told_how_to_return_to_it() {
     let scene = Scene::new(3);
@@ -89,7 +94,7 @@ fn clients_of_a_retired_list_are_told_how_to_return_to_it() {
         job(&scene, &both);
         scene.run(&format!("members {both}")).code == 0
     });
-    let remedy = "…stop all clients that have a different list…`redlock nodes forget`…";
+    let remedy = "…to return to a retired list…Clients have no votes after a change…";
     let run = format!("run --no-wait {alone} job -- true");
     scene.run(&run).tells(69, remedy);
     scene.run(&format!("members {alone}")).prints(1, remedy);
@@ -197,7 +202,7 @@ fn nodes_forget_is_refused_while_a_client_with_more_nodes_is_active() {
     let three = scene.nodes(&[0, 1, 2]);
     let service = scene.holder(&format!("run {five} ready"), "ready");
     let forget = format!("nodes forget --yes {three}");
-    let advice = "…nothing was forgotten…Configure all the nodes that the other clients use…";
+    let advice = "…nothing was forgotten…copy both `nodes` and `next_nodes`…";
     scene.run(&forget).tells(78, advice);
     let nightly = format!("run --no-wait {three} nightly -- touch ran");
     scene.run(&nightly).ends(78);

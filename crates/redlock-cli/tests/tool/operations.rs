@@ -12,7 +12,7 @@ use crate::support::Scene;
 const SSH: &str = "ssh() { touch restart-$1; while [ -e restart-$1 ]; do sleep 0.02; done; }";
 
 /// Makes `redis-cli -h HOST` connect to the local port that is in the file HOST.
-const REDIS_CLI: &str = r#"client=$(command -v redis-cli || command -v valkey-cli)
+pub(crate) const REDIS_CLI: &str = r#"client=$(command -v redis-cli || command -v valkey-cli)
 on_host() { port=$(cat $2); shift 2; $client -p $port "$@"; }
 alias redis-cli=on_host"#;
 

@@ -95,7 +95,7 @@ fn conflicting_node_lists_are_reported_and_refused() {
     help.prints(0, "…Their…quorums…may…differ,…");
     let three = scene.nodes(&[0, 1, 5]);
     let message = format!(
-        "redlock: other clients use these nodes with a different node list…\n  {}\n…database number…--allow-other-lists…",
+        "redlock: other clients use these nodes with a different node list…\n  {}\n…--allow-other-lists…database number…second holder…",
         scene.name(0)
     );
     scene
@@ -120,7 +120,7 @@ fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
     let job = "run --no-wait job -- true";
     let service = scene.holder("run ready", "ready");
     let one = scene.nodes(&[0]);
-    let message = "redlock: other clients use more nodes (2 of 3: …Configure all the nodes…its own database number…";
+    let message = "redlock: other clients use more nodes (2 of 3: …copy both `nodes`…its own database number…";
     for command in ["run", "run --no-wait", "run --allow-other-lists"] {
         let line = format!("{command} {one} k -- touch ran");
         scene.run(&line).tells(78, message);
@@ -131,7 +131,7 @@ fn a_subset_is_refused_while_the_full_node_list_is_in_use() {
     assert!(!scene.has("ran"));
     scene
         .run(&format!("doctor --sample=0s {one}"))
-        .prints(1, "…other clients use more nodes…Configure all the nodes…");
+        .prints(1, "…other clients use more nodes…copy both `nodes`…");
     scene
         .run(&format!("members {one}"))
         .prints(1, "…divided: Clients with this list cannot acquire locks.…");

@@ -71,7 +71,7 @@ fn shutdown_during_an_outage_logs_orphaned_locks() {
     tool.signal(Signal::TERM);
     tool.tells("to release these locks, which have no holder: \"job\"");
     tool.signal(Signal::TERM);
-    tool.finish().tells(0, "…\"job\"…redlock break NAME…");
+    tool.finish().tells(0, "…\"job\"…Wait for that…");
 }
 
 /// Without the wait, the node would take the lock after the end of the server.

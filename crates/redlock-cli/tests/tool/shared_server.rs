@@ -3,6 +3,7 @@
 use redlock_testing::LocalCluster;
 
 use crate::named_block::named_block;
+use crate::operations::REDIS_CLI;
 use crate::serve::serve;
 use crate::support::{Scene, assert_like, eventually, is_like};
 
@@ -38,28 +39,23 @@ fn a_move_to_a_replica_never_quarantines_the_original() {
     scene.redis(0, "SET order:1 paid");
     scene.redis(1, &format!("REPLICAOF 127.0.0.1 {}", scene.cluster.port(0)));
     scene.informs(1, "master_link_status:up");
-    let page = include_str!("../../../../docs/operations.md");
-    let lines = named_block(page, "prepare-copy").lines();
-    let steps = lines.filter_map(|line| line.strip_prefix("redis-cli -h new "));
-    let [promote, remove_record] = steps.collect::<Vec<_>>()[..] else {
-        panic!("docs/operations.md has other steps")
-    };
-    scene.redis(1, promote);
+    scene.redis(1, "REPLICAOF NO ONE");
 
     let next = scene.cluster.url(1);
     let both = format!("{short} {} --set=next_nodes={next}", scene.nodes(&[0]));
     scene.redis(0, "CLIENT PAUSE 500");
     let doctor = scene.run(&format!("doctor --sample=0s {both}"));
-    assert_like(
-        &doctor.stdout,
-        &format!("…problem: …a copy…`{remove_record}`…"),
-    );
+    let section = "A new server has a copy of a node";
+    assert_like(&doctor.stdout, &format!("…problem: …a copy…{section}…"));
     scene.redis(0, "CLIENT PAUSE 500");
     let waiting = scene.start(&format!("nodes wait {both}"));
-    waiting.tells(remove_record);
+    waiting.tells(section);
     assert_eq!([id(0), id(1)], [original.clone(), original.clone()]);
 
-    scene.redis(1, remove_record);
+    let page = include_str!("../../../../docs/operations.md");
+    scene.write("new", scene.cluster.port(1).to_string());
+    let remedy = format!("{REDIS_CLI}\n{}", named_block(page, "prepare-copy"));
+    scene.shell(&remedy).finish().ends(0);
     scene.run(&job).quietly(0);
     waiting.finish().prints(0, "all 2 nodes vote\n");
     scene

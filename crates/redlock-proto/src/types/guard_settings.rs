@@ -90,19 +90,22 @@ impl QuarantineCause {
         match self {
             Self::NewOrWiped => {
                 "Wait until the quarantine is over. If the node is neither new nor wiped, check \
-                 that its host name resolves to the right server. If it is new and no client can \
-                 hold a lock on it, run `redlock init` to end the quarantine now."
+                 that its host name resolves to the right server. Only if you are setting up new \
+                 nodes, `redlock init` with this client's configuration ends the quarantine now; \
+                 never run it after a restart or a flush, or for a server that replaces another."
             }
             Self::NotDurable => {
-                "Wait until the quarantine is over. If you are setting up new nodes, run `redlock \
-                 init` to end the quarantine now; never run it after a restart or a flush. A \
+                "Wait until the quarantine is over. Only if you are setting up new nodes, \
+                 `redlock init` with this client's configuration ends the quarantine now; never \
+                 run it after a restart or a flush, or for a server that replaces another. A \
                  durable node needs no quarantine after a restart; see docs/nodes.md#persistence."
             }
             Self::DurabilityUnknown => {
-                "Wait until the quarantine is over. If you are setting up new nodes, run `redlock \
-                 init` to end the quarantine now; never run it after a restart or a flush. Allow \
-                 the Redis user to run `CONFIG GET`, so that clients can check whether the node is \
-                 durable."
+                "Wait until the quarantine is over. Only if you are setting up new nodes, \
+                 `redlock init` with this client's configuration ends the quarantine now; never \
+                 run it after a restart or a flush, or for a server that replaces another. Allow \
+                 the Redis user to run `CONFIG GET`, so that clients can check whether the node \
+                 is durable."
             }
             Self::Restarted | Self::Promoted => {
                 "Wait until the quarantine is over. A durable node (docs/nodes.md#persistence) \
@@ -110,20 +113,22 @@ impl QuarantineCause {
                  append-only file; `redlock doctor` checks that."
             }
             Self::Replaced => {
-                "Check that the node's host name resolves to the same server for all clients; \
-                 `redlock doctor` shows the address on each host. The quarantine lasts until no \
-                 client uses the other server, and any locks there have expired. `redlock members` \
-                 shows which node lists are still in use. \
-                 If no client can hold a lock on the other server, you can end the \
-                 quarantine now with `redlock nodes forget`."
+                "Wait until the quarantine is over. It lasts until no client uses the other \
+                 server, and any locks there have expired. If it does not count down, check that \
+                 the node's host name resolves to the same server for all clients; `redlock \
+                 doctor` shows the address on each host. `redlock members` shows which node lists \
+                 are still in use."
             }
             Self::RolledBack => {
                 "Wait until the quarantine is over. Do not restore backups on lock nodes."
             }
             Self::Evicted => {
-                "Wait until the quarantine is over. To prevent the next one, raise maxmemory, or \
-                 move the locks to a server that never evicts. If you set maxmemory-policy to \
-                 noeviction instead, a full server rejects writes of application data too."
+                concat!(
+                    "Wait until the quarantine is over. To prevent the next one, raise maxmemory, \
+                     or move the locks to a server that never evicts. If you set maxmemory-policy \
+                     to noeviction instead, a full server rejects writes of application data too. ",
+                    crate::moved_locks_warning!()
+                )
             }
             Self::Stepped => {
                 "Wait until the quarantine is over. Make sure that NTP is running on the node."

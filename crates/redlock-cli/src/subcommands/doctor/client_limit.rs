@@ -4,6 +4,7 @@ use redlock_quorum::NodeFacts;
 
 use super::findings::{Finding, note, problem};
 use crate::node_report::SurveyedNode;
+use crate::remedies::MOVED_LOCKS_WARNING;
 
 /// The recommended maximum of clients on a node. If this many connect at once, they occupy its CPU
 /// core for a second. See docs/nodes.md for the costs.
@@ -33,7 +34,11 @@ fn check_client_count(node: &str, clients: u64, allowed: Option<u64>) -> Option<
                 "it has {clients} connections; the recommended maximum is \
                  {RECOMMENDED_MAX_CLIENTS} clients per node"
             ),
-            "Use one shared client per process, or move some of your services to separate nodes.",
+            format!(
+                "Use one shared client per process, or move some of your services to separate \
+                 nodes. \
+                 {MOVED_LOCKS_WARNING}"
+            ),
         )
     })
 }

@@ -10,6 +10,7 @@ use redlock_quorum::{NodeFailure, Settings};
 use super::clocks;
 use super::findings::{Finding, Severity, note, problem};
 use crate::node_report::{SurveyedNode, VoteTimeliness};
+use crate::remedies::MOVED_LOCKS_WARNING;
 use crate::subcommands::tune::rules::{self, ROUND_TRIPS_IN_TTL, Verdict};
 
 /// Returns the findings about the settings.
@@ -231,10 +232,11 @@ fn longer_max_ttl_finding(settings: &Settings, longest: Duration) -> Option<Find
                 setting(longest),
                 setting(ours)
             ),
-            "Give all clients the same max_ttl. Locks that are renewed automatically do not need a \
-             long TTL. `redlock serve` counts with its --max-ttl, even while it is idle. The nodes \
-             clear their record of a long lease when it expires. If its holder has died, you can \
-             clear the record now with `redlock nodes forget`.",
+            "If those clients have stopped, wait: the nodes clear their record when that lease \
+             has expired. Otherwise give all clients the same max_ttl, but not less than the \
+             longest TTL that their code or crontab requests, because such a request would fail. \
+             Locks that are renewed automatically do not need a long TTL. `redlock serve` counts \
+             with its --max-ttl, even while it is idle.",
         )
     })
 }
@@ -251,7 +253,10 @@ fn node_count_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
         1 => Some(note(
             Vec::new(),
             "a single node is a single point of failure".to_owned(),
-            "Use 3 nodes to tolerate one failure, or 5 nodes to tolerate two.",
+            format!(
+                "Use 3 nodes to tolerate one failure, or 5 nodes to tolerate two. \
+                 {MOVED_LOCKS_WARNING}"
+            ),
         )),
         even if even.is_multiple_of(2) => Some(note(
             Vec::new(),
@@ -259,7 +264,11 @@ fn node_count_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
                 "{even} nodes tolerate no more failures than {} do",
                 even - 1
             ),
-            format!("Use {} or {} nodes.", even - 1, even + 1),
+            format!(
+                "Use {} or {} nodes. {MOVED_LOCKS_WARNING}",
+                even - 1,
+                even + 1
+            ),
         )),
         _ => None,
     }

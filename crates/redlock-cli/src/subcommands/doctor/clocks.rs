@@ -13,6 +13,11 @@ use crate::node_report::SurveyedNode;
 /// the clock's rate by up to 8 %, and ntpd by 0.05 %.
 const SLEWABLE_OFFSET_MAX: Duration = Duration::from_secs(2);
 
+/// The end of each remedy that can step the clock of a node.
+const STEP_WARNING: &str = "A step excludes a node from the quorum for up to 30 s, and a step forward shortens its \
+     locks. Do not step the next node before all nodes vote again; follow \
+     docs/operations.md, \"Correct a clock\".";
+
 /// The uncertainty up to which every clock rate is shown: a tenth of the default `clock_drift_factor`.
 const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
 
@@ -55,9 +60,10 @@ fn local_skew_finding(skew: Duration, median: i64, settings: &Settings) -> Findi
             short(skew),
             setting(settings.max_clock_skew())
         ),
-        "Run `chronyc tracking` or `timedatectl` on this machine and on the nodes, and \
-         synchronize the wrong clock with NTP. Correct only one node at a time. If a node runs on \
-         this machine, stepping the clock excludes that node from the quorum for some seconds.",
+        format!(
+            "Run `chronyc tracking` or `timedatectl` on this machine and on the nodes, and \
+             synchronize the wrong clock with NTP. {STEP_WARNING}"
+        ),
     )
 }
 
@@ -99,14 +105,14 @@ fn outlier_findings(clocks: &[Clock<'_>], settings: &Settings) -> Vec<Finding> {
     outliers.map(finding).collect()
 }
 
-fn correction_advice(apart: Duration) -> &'static str {
+fn correction_advice(apart: Duration) -> String {
     if apart <= SLEWABLE_OFFSET_MAX {
         "Let NTP correct the clock gradually (slewing) instead of stepping it. \
          clock_drift_factor has to cover the slew rate; see \
          docs/configuration.md, \"Choose the drift\"."
+            .to_owned()
     } else {
-        "Step its clock with `chronyc makestep`. Step only one node at a time: the node is then \
-         excluded from the quorum for up to 30 s."
+        format!("Its clock needs a step. {STEP_WARNING}")
     }
 }
 

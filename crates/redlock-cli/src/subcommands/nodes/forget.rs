@@ -19,11 +19,12 @@ const ABOUT: &str = "\
 Clear the nodes' records of clients that no longer exist
 
 Each client records its node list, its quorum and its longest lease on the nodes. A record that \
-no client refreshes is removed once that lease would have expired. This command removes the \
-records immediately. Use it after you have replaced a node, or after you have stopped all \
-clients with a different node list or longer leases. Running clients record their settings again \
-within seconds. Locks are not changed. The command also removes the record of a finished \
-membership change, which otherwise keeps the old node list shut out.
+no client refreshes is removed once that lease would have expired. Waiting for that is safe. This \
+command removes the records immediately, so do not run it while a client with a different node \
+list or longer leases can still start, or after you have replaced a server. See \
+docs/operations.md, \"Clients have no votes after a change\". Running clients record their \
+settings again within seconds. Locks are not changed. The command also removes the record of a \
+finished membership change, which otherwise keeps the old node list shut out.
 
 A node that is in quarantine because it replaced another server then counts towards the quorum \
 immediately. The command refuses to clear anything while it detects a running client with a \
@@ -44,10 +45,10 @@ Examples:
   redlock nodes forget --yes --json | jq '.nodes[] | select(.failure)'";
 
 /// Explains the consequences of confirming. Shown before the prompt.
-const WARNING: &str = "Answer yes only if all clients with a different node list, a different quorum or longer \
-     leases have stopped, and no client can hold a lock on a replaced server. Otherwise two \
-     clients can hold the same lock. When in doubt, wait until the longest lease has expired; the \
-     nodes then clear the records automatically.";
+const WARNING: &str = "The nodes clear these records by themselves when the longest lease has \
+     expired, except for those of a membership change. Answer no if a server has just been \
+     replaced, or if a client with a different node list, a different quorum or longer leases may \
+     still run. Two clients could then hold the same lock.";
 
 /// The options of `redlock nodes forget`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]

@@ -92,7 +92,10 @@ fn an_even_node_count_or_a_single_node_gets_a_note() {
         node_count_finding(&nodes).map(|finding| finding.advice)
     };
     assert!(judge(1).is_some_and(|advice| advice.contains("Use 3")));
-    assert_eq!(judge(4).as_deref(), Some("Use 3 or 5 nodes."));
+    assert_eq!(
+        judge(4),
+        Some(format!("Use 3 or 5 nodes. {MOVED_LOCKS_WARNING}"))
+    );
     assert_eq!(judge(5), None);
 }
 

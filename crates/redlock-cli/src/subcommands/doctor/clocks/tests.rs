@@ -37,11 +37,7 @@ fn a_clock_offset_is_a_problem_if_correcting_it_would_affect_leases() {
             &["b: its clock is 104 ms ahead of this machine's and the other nodes'"],
         ),
         // The bug: "slew it", which takes days.
-        (
-            [0, 5, -3_600_000],
-            None,
-            &["Step its clock with `chronyc makestep`. Step only one node at a time"],
-        ),
+        ([0, 5, -3_600_000], None, &["Its clock needs a step."]),
         // All nodes agree, so this machine's clock is wrong. The offset is harmless until fencing
         // tokens are refused.
         ([30_000, 30_005, 29_990], None, &[]),
