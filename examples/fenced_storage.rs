@@ -62,9 +62,11 @@ fn run_demo() -> Result<()> {
     first.signal(Signal::CONT)?;
     println!("        (The first continues. It does not know that time has passed.)");
     println!("first:  {}", first.read_line()?);
+    println!("        {}", first.read_line()?);
     first.end()?;
     second.send_line("write")?;
     println!("second: {}", second.read_line()?);
+    println!("        {}", second.read_line()?);
     second.end()?;
 
     let fenced = store.totals("fenced")?;
@@ -94,8 +96,10 @@ async fn withdraw(store: &Path, nodes: &[String]) -> Result<()> {
     let fenced = verdict(store.write(token, balance - 10)?);
     let flawed = verdict(store.write_flawed(token, unstamped_balance - 10)?);
     println!("I write. Where reads stamp too: {fenced}; where only writes stamp: {flawed}.");
-    // The lease may have expired by now, which is not an error here.
-    let _ = guard.release().await;
+    match guard.finish().await {
+        Ok(()) => println!("I finish, and have held the lock throughout."),
+        Err(_) => println!("I finish, and learn only now that I have lost the lock."),
+    }
     redlock.shutdown().await;
     Ok(())
 }

@@ -64,9 +64,7 @@ impl Candidate {
                 loss = leadership.lost() => self.report(CandidateEvent::SteppedDown(loss)),
                 () = self.resign.notified() => {
                     self.report(CandidateEvent::Resigned);
-                    // If this call fails, the release continues in the background.
-                    let _ = leadership.release().await;
-                    return Ok(());
+                    return leadership.finish().await;
                 }
                 never = self.lead(leadership.term().get()) => match never {},
             }

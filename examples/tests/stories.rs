@@ -66,6 +66,7 @@ fn story(name: &str, parts: &[&str]) -> String {
 fn fenced_storage_example_refuses_a_stale_write_only_if_reads_stamp() {
     let parts = [
         "first:  I write. Where reads stamp too: REFUSED; where only writes stamp: accepted.",
+        "I finish, and learn only now that I have lost the lock.",
         "Where reads stamp too: 1 accepted, balance 90: correct.",
         "Where only writes stamp: 2 accepted, balance 90: an update is LOST.",
     ];

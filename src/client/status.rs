@@ -87,7 +87,7 @@ impl Redlock {
     /// # async fn main() -> anyhow::Result<()> {
     /// # let redlock = redlock_quorum::testing::InProcessCluster::new().connect().await;
     /// redlock.lock("lock:import").await?.finish().await?;
-    /// let _guard = redlock.lock("lock:export").await?;
+    /// let guard = redlock.lock("lock:export").await?;
     ///
     /// let stats = redlock.stats();
     /// assert_eq!(stats.attempts.won, 2);
@@ -97,6 +97,7 @@ impl Redlock {
     /// for node in &stats.nodes {
     ///     assert_eq!(node.failure, None, "{} does not count", node.name);
     /// }
+    /// guard.finish().await?;
     /// # Ok(()) }
     /// ```
     #[must_use]
