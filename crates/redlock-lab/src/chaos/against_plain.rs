@@ -3,13 +3,14 @@
 
 use std::fmt::Write as _;
 use std::future::ready;
+use std::path::PathBuf;
 
 use redlock_console::signals::{ENDING, Signals};
 use redlock_console::{Exit, Failure, Report, output};
 use serde_json::{Value, json};
 
 use super::fenced_store::Stamping;
-use super::report::ReportData;
+use super::report::{ReportData, remove_verdict_files};
 use super::{Args, format_occurrences};
 
 /// The settings that reduce this library to Redlock as the Redis documentation specifies it: no
@@ -27,6 +28,10 @@ const OUR_NAME: &str = "redlock-quorum";
 /// Runs the scenario twice: with plain Redlock, then with this library. The exit code is that of
 /// the second run, because the first run is expected to show violations.
 pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exit, Failure> {
+    // The second run does not begin if the first cannot start.
+    if let Some(directory) = report_directory(&args, OUR_NAME) {
+        remove_verdict_files(&directory);
+    }
     // Both runs use the same seed.
     args.seed = Some(args.seed.map_or_else(crate::seed::random_seed, Ok)?);
     let mut signals = Signals::listen(&ENDING)?;
@@ -42,8 +47,7 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
     let mut exit = Exit::SUCCESS;
     for (name, mut args, stamping) in runs {
         args.stamping = stamping;
-        let directory = args.report.take();
-        args.report = directory.map(|directory| directory.join(name.replace(' ', "-")));
+        args.report = report_directory(&args, name);
         report.notice(format_args!("{name}:"));
         let before = verdicts.len();
         let keep = |report_data: ReportData<'_>| {
@@ -77,6 +81,11 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
         output::print(&comparison_table(plain, ours))?;
     }
     Ok(exit)
+}
+
+/// Returns the subdirectory of `--report` for the run with this name.
+fn report_directory(args: &Args, name: &str) -> Option<PathBuf> {
+    Some(args.report.as_ref()?.join(name.replace(' ', "-")))
 }
 
 /// The kinds of violation in which a lock had too many holders.

@@ -254,11 +254,10 @@ impl Args {
     /// Prints the text of a verdict, and where its report is.
     pub(super) fn print_text_verdict(&self, text: &str) -> Result<(), Failure> {
         output::print(text)?;
-        match &self.report {
-            Some(directory) => output::print(&format!(
-                "report: {}\n",
-                directory.join("report.html").display()
-            )),
+        let page = self.report.as_ref().map(|path| path.join("report.html"));
+        // With `--seeds`, a later run without a verdict may have removed the report.
+        match page.filter(|page| page.exists()) {
+            Some(page) => output::print(&format!("report: {}\n", page.display())),
             None => Ok(()),
         }
     }
