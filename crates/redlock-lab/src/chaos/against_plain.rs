@@ -54,7 +54,7 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
             verdicts.push(report_data.as_json());
             Ok(())
         };
-        exit = Box::pin(super::run_once(&args, report, keep)).await?;
+        exit = Box::pin(super::run_once(&args, &[], report, keep)).await?;
         let interrupted = tokio::select! {
             biased;
             signal = signals.next() => Some(signal),

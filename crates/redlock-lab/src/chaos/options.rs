@@ -159,9 +159,6 @@ pub struct Args {
     /// Overrides how the scenario's store uses fencing tokens.
     #[arg(skip)]
     pub(super) stamping: Option<Stamping>,
-    /// The warnings about the service from the earlier runs of `--seeds`.
-    #[arg(skip)]
-    pub(super) earlier_warnings: Vec<String>,
     /// The command that starts your service. Client faults hit its instances, including their child
     /// processes. The run fails if an instance exits with a code other than 0. At the end, each
     /// instance gets SIGTERM.

@@ -21,8 +21,8 @@ pub(super) async fn run_seeds(mut args: Args, count: u64, report: Report) -> Res
         let seed = first.wrapping_add(number);
         args.seed = Some(seed);
         report.notice(format_args!("run {} of {count}, seed {seed}:", number + 1));
-        args.earlier_warnings.clone_from(&summary.warnings);
-        let run = super::run_once(&args, report, |data| {
+        let earlier_warnings = summary.warnings.clone();
+        let run = super::run_once(&args, &earlier_warnings, report, |data| {
             summary.add(data);
             Ok(())
         });
@@ -70,7 +70,7 @@ impl Summary {
             let _ = write!(self.lines, "; {overlaps}");
         }
         self.lines.push('\n');
-        for warning in data.judgement.own_service_warnings() {
+        for warning in data.judgement.service_warnings() {
             self.warnings
                 .push(format!("with seed {}, {warning}", data.run.seed));
         }

@@ -144,6 +144,7 @@ pub async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         run: &run,
         log: &log,
         judgement: &judgement,
+        earlier_warnings: &[],
     };
     let text = args.format_result(report_data);
     if args.json {

@@ -162,7 +162,7 @@ fn failures_section(data: ReportData<'_>) -> String {
     }
     section("wrong", "What failed", &judgement.failures, &details)
         + &section("untested", "What was not tested", &judgement.untested, "")
-        + &section("untested", "Warnings", &judgement.warnings(), "")
+        + &section("untested", "Warnings", &data.warnings(), "")
 }
 
 /// Renders the table of clients that could not acquire a lock.
@@ -240,6 +240,7 @@ fn faults_section(data: ReportData<'_>) -> String {
         run,
         log,
         judgement,
+        ..
     } = data;
     let mut rows = String::new();
     for (applied, recovery) in log

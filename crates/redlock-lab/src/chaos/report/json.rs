@@ -19,6 +19,7 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
         run,
         log,
         judgement,
+        ..
     } = data;
     let availability = &judgement.availability;
     let gaps = availability.gaps.iter().map(|gap| {
@@ -53,7 +54,7 @@ pub(super) fn render(data: ReportData<'_>) -> Value {
         },
         "untested": judgement.untested,
         "wrong": judgement.failures,
-        "warnings": judgement.warnings(),
+        "warnings": data.warnings(),
         "violations": violations,
         "excused": violations_as_json(data, &judgement.excused),
         "scenario": run.scenario.name,
@@ -150,6 +151,7 @@ fn faults_as_json(data: ReportData<'_>) -> Vec<Value> {
         run,
         log,
         judgement,
+        ..
     } = data;
     let applied_faults = log.faults.iter().zip(&judgement.recoveries);
     applied_faults.map(|(applied, recovery)| {

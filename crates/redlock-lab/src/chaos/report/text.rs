@@ -21,6 +21,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         run,
         log,
         judgement,
+        ..
     } = data;
     let Counts {
         sections,
@@ -99,7 +100,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         text.push_str("  long waits for a lock:\n");
         write_bullet_list(&mut text, "   ", &starvation, STARVED_SHOWN);
     }
-    let warnings = judgement.warnings();
+    let warnings = data.warnings();
     if !warnings.is_empty() {
         text.push_str("warnings:\n");
         write_bullet_list(&mut text, " ", &warnings, FAILURES_SHOWN);
@@ -138,7 +139,7 @@ fn describe_verdict(data: ReportData<'_>) -> String {
     match judgement.verdict() {
         RunVerdict::Clean => {
             let mut text = "CLEAN: no guarantee of the lock was violated".to_owned();
-            if !judgement.service_warnings().is_empty() {
+            if !data.service_warnings().is_empty() {
                 text.push_str(", but see the warnings about your service above");
             } else if !log.service.instances.is_empty() {
                 text.push_str(", and no bug of your service was found");
