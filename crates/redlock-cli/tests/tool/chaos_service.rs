@@ -188,6 +188,40 @@ fn max_wait_above_that_of_the_scenario_is_reported_with_the_flag_that_restores_i
     assert!(!ended.stderr.contains("outlast"), "{ended:?}");
 }
 
+#[test]
+fn lock_errors_gives_only_the_instances_one_attempt_and_ends_with_the_remedy_for_their_exit() {
+    let scene = Scene::new(1);
+    let options = "--scenario lock-errors --instances 1 --duration 1s --without pause-client \
+                   --set ttl=10s --set node_timeout=3s --report . \
+                   --check 'env >check' -- sh -c 'env >instance; exit 1'";
+    let ended = start(&scene, options).finish();
+    let advice = "…one attempt. If it ended at a busy lock…restart it in a loop…";
+    // Only the command and the report's path follow.
+    assert_like(ended.ends(1).stdout.lines().nth_back(2).unwrap(), advice);
+    assert_like(&scene.read("junit.xml"), advice);
+    assert_like(&scene.read("report.html"), advice);
+    assert_like(&scene.read("instance"), "…REDLOCK_RETRY__ATTEMPTS=1\n…");
+    assert!(!scene.read("check").contains("REDLOCK_RETRY"));
+    assert!(!ended.stderr.contains("--set retry"), "{ended:?}");
+}
+
+#[test]
+fn lock_errors_ends_with_the_remedy_for_other_retry_settings() {
+    let scene = Scene::new(1);
+    scene.write("own.toml", "[retry]\nlongest = '1s'\n");
+    for (option, code, remedy) in [
+        ("--config own.toml", 78, "leave out `[retry]`"),
+        ("--set retry.strategy=fifo", 78, "leave out…`--set retry.*`"),
+        ("--against-plain", 78, "leave out --against-plain"),
+        ("--set retry.attempts=5", 2, "allow 5…leave out `[retry]`"),
+    ] {
+        let options = "--json --scenario lock-errors --start-timeout 1ms";
+        let ended = start(&scene, &format!("{options} {option} -- sleep 600")).finish();
+        let last = ended.ends(code).stderr.lines().next_back().unwrap();
+        assert_like(last, &format!("…one attempt…{remedy}…"));
+    }
+}
+
 /// The bug: the totals included such locks, but the table of locks did not.
 #[test]
 fn locks_acquired_during_the_check_command_are_excluded_from_the_totals() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use redlock_console::settings::{NodeArgs, assignment, checked};
 use redlock_console::{Exit, Failure, clock};
 use redlock_quorum::{
-    CancellationToken, Guard, LockError, NodeOptions, Redlock, ReleaseError, Settings,
+    CancellationToken, Guard, LockError, NodeOptions, Redlock, ReleaseError, Retry, Settings,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::mpsc;
@@ -52,6 +52,9 @@ pub struct Args {
     /// Ignore all other settings, also those of the environment.
     #[arg(long)]
     defaults_alone: bool,
+    /// Ignore the retry settings, which are meant for the user's service.
+    #[arg(long)]
+    default_retry: bool,
     /// Ignore the login and the TLS settings, which are meant for other nodes.
     #[arg(long)]
     without_login: bool,
@@ -91,6 +94,9 @@ impl Args {
         }
         if !self.defaults_alone {
             builder = nodes.over(builder);
+        }
+        if self.default_retry {
+            builder = builder.retry(Retry::default());
         }
         if self.without_login {
             builder = builder.without_login_and_tls();

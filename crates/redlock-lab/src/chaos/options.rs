@@ -30,7 +30,8 @@ It also reports when locks were unavailable.
 To test that your own service uses its locks correctly, pass its command after `--`, or its \
 containers with --instances. Client faults then hit the instances of your service, and the \
 command in --check verifies its data. The scenario \"service\" injects each fault while an \
-instance holds a lock, and then checks that the service works again. \
+instance holds a lock, and then checks that the service works again. The scenario \
+\"lock-errors\" finds work that continues after a failed lock call. \
 See docs/chaos.md and docs/chaos-service.md for details.";
 
 const EXAMPLES: &str = "\

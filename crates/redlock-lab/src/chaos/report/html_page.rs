@@ -160,6 +160,9 @@ fn failures_section(data: ReportData<'_>) -> String {
     if let Some(advice) = judgement.advice() {
         let _ = write!(details, "<p class=\"advice\">{advice}</p>");
     }
+    if let Some(advice) = data.exit_advice() {
+        let _ = write!(details, "<p class=\"advice\">{}</p>", escaped(&advice));
+    }
     section("wrong", "What failed", &judgement.failures, &details)
         + &section("untested", "What was not tested", &judgement.untested, "")
         + &section("untested", "Warnings", &data.warnings(), "")

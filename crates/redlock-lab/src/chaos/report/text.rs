@@ -117,18 +117,20 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         RunVerdict::Clean => return text,
         RunVerdict::Inconclusive => {
             write_bullet_list(&mut text, " ", &judgement.untested, FAILURES_SHOWN);
-            let _ = writeln!(text, "to reproduce: {}", run.command);
-            return text;
         }
-        RunVerdict::Violated => {}
+        RunVerdict::Violated => {
+            write_bullet_list(&mut text, " ", &judgement.failures, FAILURES_SHOWN);
+            if let Some(advice) = judgement.advice() {
+                let _ = writeln!(text, "  {advice}");
+            }
+            if !judgement.untested.is_empty() {
+                text.push_str("  not tested:\n");
+                write_bullet_list(&mut text, "   ", &judgement.untested, FAILURES_SHOWN);
+            }
+        }
     }
-    write_bullet_list(&mut text, " ", &judgement.failures, FAILURES_SHOWN);
-    if let Some(advice) = judgement.advice() {
+    if let Some(advice) = data.exit_advice() {
         let _ = writeln!(text, "  {advice}");
-    }
-    if !judgement.untested.is_empty() {
-        text.push_str("  not tested:\n");
-        write_bullet_list(&mut text, "   ", &judgement.untested, FAILURES_SHOWN);
     }
     let _ = writeln!(text, "to reproduce: {}", run.command);
     text

@@ -53,6 +53,13 @@ impl Environment {
         self.with("REDLOCK_NODES", urls.join(","))
     }
 
+    /// Restores the defaults of the settings with the selected names.
+    pub(crate) fn remove_settings(&mut self, is_selected: fn(&str) -> bool) {
+        for setting in Setting::all().filter(|setting| is_selected(setting.name())) {
+            self.added.retain(|(name, _)| *name != setting.variable());
+        }
+    }
+
     pub(super) fn apply_to(&self, command: &mut Command) {
         for variable in &self.removed {
             command.env_remove(variable);
