@@ -16,7 +16,8 @@ const SCHEMA: &str = "
     BEGIN IMMEDIATE;
     CREATE TABLE IF NOT EXISTS stock AS
         SELECT column1 AS product, 1 AS next_item, 0 AS fence FROM (VALUES (1), (2));
-    CREATE TABLE IF NOT EXISTS sales (product INTEGER, item INTEGER, instance TEXT);
+    CREATE TABLE IF NOT EXISTS sales (
+        product INTEGER, item INTEGER, instance TEXT, at REAL DEFAULT (unixepoch('subsec')));
     CREATE TABLE IF NOT EXISTS mails (term INTEGER, instance TEXT);
     COMMIT;";
 
@@ -83,7 +84,7 @@ impl Books {
             if sale.execute(sql, (item.product, item.number, item.token))? == 0 {
                 return Ok(false);
             }
-            let sql = "INSERT INTO sales VALUES (?1, ?2, ?3)";
+            let sql = "INSERT INTO sales (product, item, instance) VALUES (?1, ?2, ?3)";
             sale.execute(sql, (item.product, item.number, &self.instance))?;
         }
         sale.commit()?;

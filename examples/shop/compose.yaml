@@ -24,6 +24,9 @@ services:
       REDLOCK_TTL: 1s
       # The partitions of the scenario must outlast a wait.
       REDLOCK_MAX_WAIT: 2s
+      # For the scenario lock-errors, export these two as "fixed" and 1.
+      REDLOCK_RETRY__STRATEGY:
+      REDLOCK_RETRY__ATTEMPTS:
       # Docker needs tens of milliseconds to pause a container, so faults would rarely hit a shorter critical section.
       SHOP_PAYMENT_MS: 200
     volumes: [books:/data]
