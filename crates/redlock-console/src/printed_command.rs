@@ -31,9 +31,9 @@ const OMITTED: [&str; 7] = [
 #[derive(Clone, Debug, Default)]
 pub struct CommandTarget {
     /// Assignments such as `REDLOCK_NODES=`. An empty variable counts as not set.
-    cleared: Vec<String>,
+    variables: Vec<String>,
     options: Vec<String>,
-    has_masked_password: bool,
+    lacks_password: bool,
 }
 
 impl CommandTarget {
@@ -42,18 +42,28 @@ impl CommandTarget {
         let mut target = Self::default();
         match args.file() {
             Some(file) => target.push_option("--config", &absolute(&file)),
-            None => target.cleared.push(format!("{FILE_VARIABLE}=")),
+            None => target.variables.push(format!("{FILE_VARIABLE}=")),
         }
         for setting in Setting::all().filter(|setting| !OMITTED.contains(&setting.name())) {
             let name = setting.name();
-            if let Some(value) = value_to_repeat(setting, args, settings) {
-                target.has_masked_password |= name.ends_with("nodes") && value.contains(HIDDEN);
-                target.push_option("--set", &format!("{name}={value}"));
-            } else if SELECTING.contains(&name) {
-                target.cleared.push(format!("{}=", setting.variable()));
+            match value_to_repeat(setting, args, settings) {
+                // `--set` would trim the value.
+                Some(value) if value.trim() != value => target.push_variable(setting, &value),
+                Some(urls) if name.ends_with("nodes") && urls.contains(HIDDEN) => {
+                    target.lacks_password = true;
+                    target.push_option("--set", &format!("{name}={}", without_masks(&urls)));
+                }
+                Some(value) => target.push_option("--set", &format!("{name}={value}")),
+                None if SELECTING.contains(&name) => target.push_variable(setting, ""),
+                None => {}
             }
         }
         target
+    }
+
+    fn push_variable(&mut self, setting: &Setting, value: &str) {
+        self.variables
+            .push(quote(&format!("{}={value}", setting.variable())));
     }
 
     fn push_option(&mut self, option: &str, value: &str) {
@@ -63,7 +73,9 @@ impl CommandTarget {
     /// Formats a command in backticks. `subcommand` includes its own options, as in
     /// `break --readers`, and `lock` is the name of the lock that it needs, if any.
     pub fn command(&self, subcommand: &str, lock: Option<&str>) -> String {
-        let mut words = self.cleared.clone();
+        // Unlike bare assignments, `env` works in every shell, and behind `sudo` or `timeout`.
+        let mut words = vec!["env".to_owned()];
+        words.extend_from_slice(&self.variables);
         words.push(format!("redlock {subcommand}"));
         words.extend_from_slice(&self.options);
         if lock.is_some_and(|name| name.starts_with('-')) {
@@ -71,8 +83,8 @@ impl CommandTarget {
         }
         words.extend(lock.map(quote));
         let command = words.join(" ");
-        if self.has_masked_password {
-            format!("`{command}` (with the password in place of {HIDDEN})")
+        if self.lacks_password {
+            format!("`{command}` (after you have exported the nodes' password as REDLOCK_PASSWORD)")
         } else {
             format!("`{command}`")
         }
@@ -102,6 +114,13 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
         Some(urls) if name.ends_with("nodes") => Some(urls.lines().collect::<Vec<_>>().join(",")),
         Some(_) | None => Some(shown),
     }
+}
+
+/// Removes the masked passwords from URLs, so that another setting can supply the password.
+fn without_masks(urls: &str) -> String {
+    urls.replace(&format!("//:{HIDDEN}@"), "//")
+        .replace(&format!(":{HIDDEN}@"), "@")
+        .replace(&format!("pass={HIDDEN}"), "")
 }
 
 /// Symbolic links are kept, because a deploy may replace their targets.

@@ -37,11 +37,11 @@ fn a_printed_break_removes_only_the_lock_of_its_own_configuration() {
     let scene = two_configurations();
     let url = scene.cluster.url(0);
     let file = "redlock run --config redlock.toml";
-    let keys = ["job", "a:job", "b:job", "c:job"];
+    let keys = ["job", "a:job", "b job", "c:job"];
     for (run, own) in [
         (file.to_owned(), "a:job"),
         ("REDLOCK_CONFIG=redlock.toml redlock run".into(), "a:job"),
-        (format!("REDLOCK_KEY_PREFIX=b: {file}"), "b:job"),
+        (format!("REDLOCK_KEY_PREFIX='b ' {file}"), "b job"),
         (format!("{file} --set key_prefix="), "job"),
         (format!("REDLOCK_NODES={url} redlock run"), "job"),
         (
@@ -50,13 +50,13 @@ fn a_printed_break_removes_only_the_lock_of_its_own_configuration() {
         ),
     ] {
         for key in keys {
-            scene.all(&format!("SET {key} another"));
+            scene.all(&format!("SET '{key}' another"));
         }
         let message = message_of(&scene, &format!("{run} --no-wait job -- true"));
         paste(&scene, &message);
         for key in keys {
             let is_kept =
-                [0, 1].map(|node| scene.redis(node, &format!("EXISTS {key}")).int() == Some(1));
+                [0, 1].map(|node| scene.redis(node, &format!("EXISTS '{key}'")).int() == Some(1));
             assert_eq!(is_kept, [key != own, true], "{key} after {message}");
         }
     }
@@ -70,7 +70,7 @@ fn a_printed_break_can_log_in_but_has_no_password() {
     scene.write("cron job/login.toml", format!("nodes = ['{url}']"));
     scene.write("cron job/secret", "s3cret");
     let user = format!("{} --set username=cron", scene.nodes(&[0]));
-    for (options, is_masked) in [
+    for (options, needs_password) in [
         ("--config login.toml".to_owned(), false),
         (format!("{user} --set password_file=secret"), false),
         (format!("--node {url} --set password=s3cret"), true),
@@ -81,8 +81,14 @@ fn a_printed_break_can_log_in_but_has_no_password() {
             &format!("redlock run {options} --no-wait job -- true"),
         );
         assert!(!message.contains("s3cret"), "{message}");
-        assert_eq!(message.contains("in place of ***"), is_masked, "{message}");
-        paste(&scene, &message.replace("***", "s3cret"));
+        assert_eq!(
+            message.contains("REDLOCK_PASSWORD"),
+            needs_password,
+            "{message}"
+        );
+        let password = if needs_password { "s3cret" } else { "" };
+        let login = format!("`env REDLOCK_PASSWORD={password}");
+        paste(&scene, &message.replace("`env", &login));
         assert_eq!(scene.redis(0, "EXISTS job").int(), Some(0), "{message}");
     }
 }
