@@ -9,6 +9,7 @@ use redlock_quorum::{
 };
 use serde_json::{Value, json};
 
+use crate::remedies::MOVED_LOCKS_WARNING;
 use crate::time_format::{self, format_local_time};
 
 /// Explanation and advice for a lock that cannot be acquired because its key has another Redis
@@ -247,24 +248,38 @@ pub(crate) fn describe_blocking_keys(lock: &Inspection, target: &CommandTarget) 
     if !is_blocked || is_held(lock) {
         return None;
     }
-    let remedy = if is_blocked_by_one_acquisition(lock) {
-        "Wait for that, because they may protect a running holder, or a job that has finished"
-            .to_owned()
-    } else if lock.state() == LockState::NotHeld {
-        format!(
-            "If this command shows the same keys again, they are left over, and {} removes them",
-            target.command("break", Some(lock.resource()))
-        )
-    } else {
+    let command = target.command("break", Some(lock.resource()));
+    let has_lasting_key = exclusive_keys(lock).any(|(_, holder)| holder.remaining().is_none());
+    let remedy = if lock.state() != LockState::NotHeld {
         // A valid lock on a bare quorum looks like leftover keys while one of its nodes is down.
         "The lock may be held, even for a job that has finished; inspect it again when all nodes \
          vote"
             .to_owned()
+    } else if has_lasting_key {
+        advice_for_key_without_expiry(&command)
+    } else if is_blocked_by_one_acquisition(lock) {
+        "Wait until they expire, because they may protect a running holder, or a job that has \
+         finished"
+            .to_owned()
+    } else {
+        format!(
+            "They expire by themselves. If they are not application data, and this command shows \
+             the same keys again, they are left over, and {command} removes them"
+        )
     };
     Some(format!(
-        "keys on {} block the lock until they expire. {remedy}",
+        "keys on {} block the lock. {remedy}",
         keys.join(", ")
     ))
+}
+
+/// Returns the remedy for a blocking key that never expires. No lock of this library has such a key.
+pub(crate) fn advice_for_key_without_expiry(break_command: &str) -> String {
+    format!(
+        "A key without an expiry may be application data, which must not be deleted. Only if you \
+         know that it is an abandoned lock, remove it with {break_command}. Otherwise rename the \
+         lock. {MOVED_LOCKS_WARNING}"
+    )
 }
 
 /// Whether the keys of one acquisition are too few for a quorum, but enough to deny one to all

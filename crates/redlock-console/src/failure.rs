@@ -102,7 +102,7 @@ pub enum Failure {
         /// The other clients' node list.
         list: String,
         /// Advice on which node list to correct.
-        advice: &'static str,
+        advice: String,
         /// A sentence that identifies the other clients.
         clients: String,
     },

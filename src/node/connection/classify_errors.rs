@@ -20,9 +20,9 @@ const PROTECTED_MODE_DETAIL: &str = "the server is in protected mode, and accept
      user has no password; set a password, or set `protected-mode no` if you trust the network";
 /// The failure text for a server that lacks the selected database. Clusters and many managed
 /// services have only database 0.
-const ONE_DATABASE_DETAIL: &str = "the server has no such database; it may have only database 0, but do not change the number \
-     while other clients use it, because a lock could get two holders; see docs/configuration.md, \
-     \"Change settings in a running fleet\"";
+const ONE_DATABASE_DETAIL: &str = "the server has no such database; it may have only database 0; \
+     remove the number from the URL only if no client has used it yet, because a lock could get \
+     two holders; see docs/configuration.md, \"Change settings in a running fleet\"";
 
 /// The first two bytes of the TLS records that a server may send first: an alert or a handshake.
 const TLS_RECORD_PREFIXES: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];

@@ -7,6 +7,7 @@ use redlock_quorum::{ListInUse, NodeFailure, NodeStatus, OtherClients, Quarantin
 
 use super::outdated::OutdatedClients;
 use super::{Configuration, NodeList};
+use crate::remedies::MOVED_LOCKS_WARNING;
 
 /// A conflicting node list: other clients use it, and their locks may not exclude ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,21 +28,29 @@ pub(crate) struct ConflictingList {
 
 impl ConflictingList {
     /// Returns advice on which side should correct its node list.
-    pub(crate) fn advice(&self) -> &'static str {
+    pub(crate) fn advice(&self) -> String {
         if self.is_outdated {
-            "Their list is from before a membership change. Stop these clients, or redeploy them \
-             with both `nodes` and `next_nodes` as the current clients have them."
-        } else if self.is_ours_outdated {
-            NodeFailure::NodesGivenUp.advice()
-        } else if self.keeps_ours_out {
-            NodeFailure::NodesLeftOut.advice()
-        } else if self.was_first {
-            "Correct `nodes`, `next_nodes` and `quorum` in this host's settings, because the \
-             other clients' list was in use first."
-        } else {
-            "Correct `nodes`, `next_nodes` and `quorum` in the other clients' settings and \
-             restart them, because this host's list was in use first."
+            return "Their list is from before a membership change. Stop these clients, or redeploy \
+                    them with the settings of the current clients."
+                .to_owned();
         }
+        if self.is_ours_outdated {
+            return NodeFailure::NodesGivenUp.advice().to_owned();
+        }
+        if self.keeps_ours_out {
+            return NodeFailure::NodesLeftOut.advice().to_owned();
+        }
+        let (later, earlier) = if self.was_first {
+            ("this host's", "the other clients'")
+        } else {
+            ("the other clients'", "this host's")
+        };
+        format!(
+            "The mistake is probably in {later} settings, because {earlier} list was in use \
+             first. The nodes do not see cron jobs between their runs, however, so find out whose \
+             `nodes` or `quorum` were deployed last, and correct only those clients. \
+             {MOVED_LOCKS_WARNING}"
+        )
     }
 }
 

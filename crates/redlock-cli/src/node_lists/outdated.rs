@@ -37,10 +37,9 @@ pub(crate) struct OutdatedList {
 
 impl OutdatedClients {
     pub(crate) const ADVICE: &str = "If that was after the end of your last deploy, a client has \
-         missed the deploy or was rolled back. Stop that client, or redeploy it with both `nodes` \
-         and `next_nodes` as the current clients have them. It can stop other clients, or hold a \
-         lock at the same time. What removed nodes have seen shows only if this command has both \
-         lists.";
+         missed the deploy or was rolled back. Stop that client, or redeploy it with the settings \
+         of the current clients. It can stop other clients, or hold a lock at the same time. What \
+         removed nodes have seen shows only if this command has both lists.";
     pub(crate) const REFUSAL_ADVICE: &str = "Keep this host's settings: an outdated client has \
          probably repeated an earlier membership change. Stop or redeploy that client, and wait \
          35 s. If the nodes still refuse this list, do not simply clear their records, which \

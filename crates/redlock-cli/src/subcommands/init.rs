@@ -21,8 +21,8 @@ An empty node is either new or has lost its data, including the locks that it gr
 cannot tell which, so they put the node in quarantine: it does not count towards the quorum until \
 every lock that it may have lost has expired. Run this command once when you set up new nodes, to \
 skip that quarantine. Never run it after a restart or a flush, or for a server that replaces \
-another, because a lock could get a second holder. The command refuses a node whose data shows \
-that it is not new.
+another at its address, because a lock could get a second holder. The command refuses a node \
+whose data shows that it is not new.
 
 A node stays declared across restarts only if it is durable (`appendonly yes` and `appendfsync \
 always`) and has no replicas. The command does not end a quarantine that has another cause, such \
@@ -36,8 +36,8 @@ Examples:
 
 /// Explains the consequences of the declaration. Shown before the prompt.
 const WARNING: &str = "The quarantine ends by itself. Answer yes only if no client has ever \
-     locked at these addresses, and never for a server that replaces another. If a node lost its \
-     data while a lock was held, a second client could acquire the same lock.";
+     locked at these addresses, not even on an earlier server. If a node lost its data while a \
+     lock was held, a second client could acquire the same lock.";
 
 /// The options of `redlock init`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
@@ -157,8 +157,8 @@ fn prompt_text(nodes: &[NodeStatus]) -> String {
     let voting = nodes.iter().filter(is_voting).count();
     if 0 < voting && voting < nodes.len() {
         let doubt = format!(
-            "{voting} of these nodes already vote, so they have been in use. Make sure that the \
-             other nodes are really new, and have not lost their data."
+            "{voting} of these nodes already vote, so they have been in use. The other nodes have \
+             probably lost their data or been replaced, and then need their quarantine."
         );
         let _ = write!(
             text,

@@ -148,8 +148,8 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
     if !left.is_empty() {
         let names = format_lock_names(&left);
         report.notice(format_args!(
-            "too few nodes answer; waiting for up to {SHUTDOWN_TIMEOUT:?} to release these locks, \
-             which have no holder: {names}"
+            "too few nodes answer; waiting for up to {SHUTDOWN_TIMEOUT:?} to complete the \
+             releases of these locks: {names}"
         ));
         let released = tokio::time::timeout(SHUTDOWN_TIMEOUT, released(&redlock));
         let is_released = tokio::select! {
@@ -159,9 +159,9 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         if !is_released {
             redlock.shutdown().await;
             report.notice(format_args!(
-                "stopped before the nodes recovered. These locks have no holder, but may stay on \
-                 the nodes until they expire: {names}. Wait for that. Do not break them by name \
-                 alone, because other clients may acquire them meanwhile; see docs/serve.md, \
+                "stopped before the nodes recovered. Released keys of these locks may stay on the \
+                 nodes until they expire: {names}. Wait for that. Do not break them by name \
+                 alone, because other clients may hold them by now; see docs/serve.md, \
                  \"Deployment\""
             ));
             return Ok(Exit::SUCCESS);

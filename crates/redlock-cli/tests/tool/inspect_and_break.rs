@@ -72,6 +72,10 @@ fn inspect_names_leftover_keys_that_block_a_lock_and_the_remedy() {
     let summary = "…on 2 of 3 nodes belong to different acquisitions…";
     let ended = scene.run("inspect k");
     ended.prints(1, &format!("{summary}\n{keys}{remedy}"));
+    scene.redis(1, "PERSIST k");
+    scene
+        .run("inspect k")
+        .prints(1, "…may be application data…redlock break…");
     scene.run("break --yes k").ends(0);
     let ended = scene.run("inspect k");
     ended.prints(1, "…3 of 3 nodes report it as free, and the quorum is 2\n");

@@ -57,7 +57,7 @@ fn run_and_init_warn_against_declaring_restarted_nodes_new() {
     let scene = Scene::of(LocalCluster::builder().durability(Durability::Volatile));
     run(&scene, "--no-wait").ends(0);
     scene.restart(&[0, 1, 2], Data::Lost);
-    let never = "never run it after a restart or a flush, or for a server that replaces another.";
+    let never = "never run it after a restart or a flush, or for a server that replaces another at its address.";
     // With the default TTL, the quarantine outlasts the start of `init` even on a busy machine.
     let ended = scene.run("run --no-wait k -- true");
     assert_eq!(ended.ends(69).stderr.matches(never).count(), 1, "{ended:?}");

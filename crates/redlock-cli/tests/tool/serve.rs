@@ -69,7 +69,7 @@ fn shutdown_during_an_outage_logs_orphaned_locks() {
     let answer = ask(&address, "SET job 1 NX PX 600000");
     assert!(answer.starts_with("-UNAVAILABLE"), "{answer}");
     tool.signal(Signal::TERM);
-    tool.tells("to release these locks, which have no holder: \"job\"");
+    tool.tells("to complete the releases of these locks: \"job\"");
     tool.signal(Signal::TERM);
     tool.finish().tells(0, "…\"job\"…Wait for that…");
 }
@@ -83,7 +83,7 @@ fn shutdown_waits_for_paused_nodes_to_release_an_unconfirmed_lock() {
     scene.cluster.pause(1).unwrap();
     ask(&address, "SET job 1 NX PX 600000");
     tool.signal(Signal::TERM);
-    tool.tells("to release these locks, which have no holder");
+    tool.tells("to complete the releases of these locks");
     scene.cluster.resume(0).unwrap();
     scene.cluster.resume(1).unwrap();
     tool.finish().tells(0, "…redlock: stopped\n");

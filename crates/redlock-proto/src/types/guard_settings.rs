@@ -92,20 +92,22 @@ impl QuarantineCause {
                 "Wait until the quarantine is over. If the node is neither new nor wiped, check \
                  that its host name resolves to the right server. Only if you are setting up new \
                  nodes, `redlock init` with this client's configuration ends the quarantine now; \
-                 never run it after a restart or a flush, or for a server that replaces another."
+                 never run it after a restart or a flush, or for a server that replaces another \
+                 at its address."
             }
             Self::NotDurable => {
                 "Wait until the quarantine is over. Only if you are setting up new nodes, \
                  `redlock init` with this client's configuration ends the quarantine now; never \
-                 run it after a restart or a flush, or for a server that replaces another. A \
-                 durable node needs no quarantine after a restart; see docs/nodes.md#persistence."
+                 run it after a restart or a flush, or for a server that replaces another at its \
+                 address. A durable node needs no quarantine after a restart; see \
+                 docs/nodes.md#persistence."
             }
             Self::DurabilityUnknown => {
                 "Wait until the quarantine is over. Only if you are setting up new nodes, \
                  `redlock init` with this client's configuration ends the quarantine now; never \
-                 run it after a restart or a flush, or for a server that replaces another. Allow \
-                 the Redis user to run `CONFIG GET`, so that clients can check whether the node \
-                 is durable."
+                 run it after a restart or a flush, or for a server that replaces another at its \
+                 address. Allow the Redis user to run `CONFIG GET`, so that clients can check \
+                 whether the node is durable."
             }
             Self::Restarted | Self::Promoted => {
                 "Wait until the quarantine is over. A durable node (docs/nodes.md#persistence) \

@@ -21,7 +21,7 @@ Clear the nodes' records of clients that no longer exist
 Each client records its node list, its quorum and its longest lease on the nodes. A record that \
 no client refreshes is removed once that lease would have expired. Waiting for that is safe. This \
 command removes the records immediately, so do not run it while a client with a different node \
-list or longer leases can still start, or after you have replaced a server. See \
+list or longer leases can still start, or to end the quarantine of a replaced server. See \
 docs/operations.md, \"Clients have no votes after a change\". Running clients record their \
 settings again within seconds. Locks are not changed. The command also removes the record of a \
 finished membership change, which otherwise keeps the old node list shut out.
@@ -46,9 +46,9 @@ Examples:
 
 /// Explains the consequences of confirming. Shown before the prompt.
 const WARNING: &str = "The nodes clear these records by themselves when the longest lease has \
-     expired, except for those of a membership change. Answer no if a server has just been \
-     replaced, or if a client with a different node list, a different quorum or longer leases may \
-     still run. Two clients could then hold the same lock.";
+     expired, except for those of a membership change. Answer no while a replaced server is in \
+     quarantine, or if a client with a different node list, a different quorum or longer leases \
+     may still run. Two clients could then hold the same lock.";
 
 /// The options of `redlock nodes forget`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]

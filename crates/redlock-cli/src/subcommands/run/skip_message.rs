@@ -10,7 +10,6 @@ use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 use super::locks::LockKind;
 use super::options::Client;
 use crate::holder_format;
-use crate::remedies::MOVED_LOCKS_WARNING;
 
 /// Used to decide whether two hosts are executing the same scheduled run. Start times within one
 /// run differ by at most `--hold-at-least / SAME_RUN_DIVISOR`. Different runs are further apart,
@@ -94,10 +93,9 @@ impl SkipContext {
                 break_command: freed_by,
                 ..
             }) if holder.remaining().is_none() => format!(
-                "{}; nothing was run. The key may be application data, which must not be deleted. \
-                 Only if you know that it is a lock, remove it with {freed_by}. Otherwise \
-                 rename the lock. {MOVED_LOCKS_WARNING}",
-                describe_holders(kind, &found, taken)
+                "{}; nothing was run. {}",
+                describe_holders(kind, &found, taken),
+                holder_format::advice_for_key_without_expiry(freed_by)
             ),
             Some(Blocker {
                 holder,
