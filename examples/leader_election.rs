@@ -119,10 +119,11 @@ async fn one_candidate(nodes: &str) -> Result<(), Box<dyn Error>> {
             _ = terminate.recv() => resign.notify_one(),
         }
     }
-    serving.await??;
+    let served = serving.await;
     // Without the shutdown, a lock whose release is still in flight would stay taken until its TTL
     // expires.
     redlock.shutdown().await;
+    served??;
     Ok(())
 }
 
