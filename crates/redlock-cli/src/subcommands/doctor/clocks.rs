@@ -14,9 +14,10 @@ use crate::node_report::SurveyedNode;
 const SLEWABLE_OFFSET_MAX: Duration = Duration::from_secs(2);
 
 /// The end of each remedy that can step the clock of a node.
-const STEP_WARNING: &str = "A step excludes a node from the quorum for up to 30 s, and a step forward shortens its \
-     locks. Do not step the next node before all nodes vote again; follow \
-     docs/operations.md, \"Correct a clock\".";
+const STEP_WARNING: &str = "A step excludes a node from the quorum for up to 30 s, and a step \
+     forward shortens its locks. Do not step the next node before all nodes vote again, and long \
+     locks such as those of finished jobs have expired; follow docs/operations.md, \"Correct a \
+     clock\".";
 
 /// The uncertainty up to which every clock rate is shown: a tenth of the default `clock_drift_factor`.
 const UNCERTAINTY_MAX_PPM: f64 = 1000.0;
