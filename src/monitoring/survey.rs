@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, try_join};
 use futures::stream::FuturesUnordered;
 
 use super::status::{Measurements, NodeResult, NodeStatus, NodeSurvey};
@@ -135,7 +135,9 @@ impl NodeGroup {
     }
 
     async fn measure_node(&self, link: Arc<Link>) -> Result<Measurements, NodeFailure> {
-        let answers = self.probe_clock(&link).await?;
+        // The count is not timed, so it runs beside the probes, which then show a stall that it meets.
+        let counting = self.send_to_node(link.clone(), count_clients());
+        let (answers, clients) = try_join(self.probe_clock(&link), counting).await?;
         let (reading, wall) = answers[0];
         // Assume that the node read its clock in the middle of the round trip. The error is at most
         // half a round trip.
@@ -148,7 +150,6 @@ impl NodeGroup {
             .iter()
             .map(|(reading, _)| reading.round_trip())
             .collect();
-        let clients = self.send_to_node(link.clone(), count_clients()).await?;
         let writes = self.probe_writes(&link).await?;
         Ok(Measurements {
             round_trips,
