@@ -31,3 +31,18 @@ fn a_host_name_is_shown_with_its_resolved_address() {
     assert_eq!(leads("lock-3:6379").as_deref(), Some("10.0.0.3"));
     assert_eq!(leads("10.0.0.3:6379"), None);
 }
+
+#[test]
+fn a_vague_clock_rate_replaces_a_precise_one_only_if_it_contradicts_it() {
+    let rate = |ppm, uncertainty_ppm| {
+        let mut rate = ClockRate::default();
+        rate.ppm = ppm;
+        rate.uncertainty_ppm = uncertainty_ppm;
+        rate
+    };
+    let known = rate(-83_000.0, 20.0);
+    assert_eq!(better_rate(Some(known), rate(17_000.0, 100_000.0)), known);
+    for latest in [rate(-83_005.0, 10.0), rate(-90_000.0, 30.0)] {
+        assert_eq!(better_rate(Some(known), latest), latest);
+    }
+}
