@@ -106,7 +106,7 @@ const TABLE: [Row; 14] = [
             ),
             (
                 &["tune"],
-                "with --check: a current setting is unsafe or wasteful",
+                "with --check: a current setting is unsafe or wasteful, or a node needs a repair",
             ),
         ],
     },

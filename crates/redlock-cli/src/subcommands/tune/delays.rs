@@ -6,6 +6,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use super::rules::PAUSE_BETWEEN_SURVEYS;
+
 /// The longest time without a quorum that passes as an isolated event. A lease with the default TTL
 /// survives little more.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(3);
@@ -42,10 +44,28 @@ pub(super) struct Delays {
 impl Delays {
     /// Evaluates the surveys of a client that has this `node_timeout`.
     pub(super) fn of(samples: &[Sample], node_timeout: Duration) -> Self {
-        let grace = (node_timeout * NODE_TIMEOUTS_OF_GRACE).min(OUTAGE_MAX);
+        // A node can be too distant for its timeout.
+        let answered = samples.iter().filter(|it| it.slowest_reply.is_some());
+        let usual = answered
+            .map(|it| length(&it.during))
+            .min()
+            .unwrap_or_default();
+        let grace = usual
+            .max(node_timeout * NODE_TIMEOUTS_OF_GRACE)
+            .min(OUTAGE_MAX);
         let mut delays = Self::default();
-        let mut first_failure = None;
+        let mut first_failure: Option<Range<Duration>> = None;
+        let mut due = Duration::ZERO;
         for sample in samples {
+            // The node may have returned while this process did not run.
+            if let Some(failure) = &mut first_failure {
+                let mut pause = sample.during.start.saturating_sub(due);
+                if sample.slowest_reply.is_none() {
+                    pause += sample.own_pause;
+                }
+                *failure = failure.start + pause..failure.end + pause;
+            }
+            due = sample.during.end + PAUSE_BETWEEN_SURVEYS;
             let waited = sample.during.start + sample.own_pause..sample.during.end;
             let Some(reply) = sample.slowest_reply else {
                 first_failure.get_or_insert(waited);

@@ -59,7 +59,7 @@ impl<'a> Stalls<'a> {
             if node.disk_wait() > self.most {
                 let wait = short(node.disk_wait());
                 findings.push(format!(
-                    "a vote of {} can wait {wait} for two disk syncs",
+                    "a vote of {} can wait {wait} for two disk syncs, if its disk is the cause",
                     node.name
                 ));
             }
