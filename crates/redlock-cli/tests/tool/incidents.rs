@@ -68,7 +68,7 @@ const DIAGNOSES: [(&str, &str); 18] = [
     ("a node lost its data", "in quarantine…lost its data"),
     (
         "a node was made a replica by mistake",
-        "not a master…REPLICAOF NO ONE",
+        "not a master…replica by mistake",
     ),
     (
         "a node's clock jumped forward",

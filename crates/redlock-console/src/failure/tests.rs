@@ -30,7 +30,8 @@ fn lock_failures_of_the_run_command_say_what_to_do() {
     ];
     let expected = [
         "\"job\" is held by the enclosing `redlock run` (process 12), so waiting for it would \
-         deadlock. Remove the inner `redlock run`, or give it another key",
+         deadlock. Let the enclosing command call the work directly. Do not remove the inner \
+         `redlock run`, or change its key, in a script that also runs alone",
         "the lock on \"job\" was lost while the command ran. Check for unfinished work. The \
          command ended with …",
         "the lock on \"job\" reached its max_hold of 1m, so the command was terminated. Check for \
