@@ -21,9 +21,11 @@ fn the_advice_needs_both_an_exit_and_a_single_attempt() {
 }
 
 #[test]
-fn the_built_in_clients_ignore_the_single_attempt() {
-    for (name, is_ignored) in [("lock-errors", true), ("service", false)] {
-        let arguments = client_scenario_arguments(&with_service(name), 0);
+fn the_built_in_clients_ignore_only_the_single_attempt_of_lock_errors() {
+    let mut scenario = with_service("lock-errors");
+    for (name, is_ignored) in [("lock-errors", true), ("own", false)] {
+        scenario.name = name.to_owned();
+        let arguments = client_scenario_arguments(&scenario, 0);
         assert_eq!(arguments.contains(&"--default-retry".into()), is_ignored);
     }
 }
