@@ -39,7 +39,10 @@ pub struct CommandTarget {
 impl CommandTarget {
     /// Creates the target of `settings`, which were loaded from `args`.
     pub fn new(args: &NodeArgs, settings: &Settings) -> Self {
-        let mut target = Self::default();
+        let mut target = Self {
+            lacks_password: args.option_value("password").is_some(),
+            ..Self::default()
+        };
         match args.file() {
             Some(file) => target.push_option("--config", &absolute(&file)),
             None => target.variables.push(format!("{FILE_VARIABLE}=")),
@@ -84,7 +87,10 @@ impl CommandTarget {
         words.extend(lock.map(quote));
         let command = words.join(" ");
         if self.lacks_password {
-            format!("`{command}` (after you have exported the nodes' password as REDLOCK_PASSWORD)")
+            format!(
+                "`{command}` (first export the nodes' password as REDLOCK_PASSWORD, or put \
+                 differing passwords into the URLs)"
+            )
         } else {
             format!("`{command}`")
         }

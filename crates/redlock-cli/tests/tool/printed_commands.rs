@@ -73,7 +73,8 @@ fn a_printed_break_can_log_in_but_has_no_password() {
     for (options, needs_password) in [
         ("--config login.toml".to_owned(), false),
         (format!("{user} --set password_file=secret"), false),
-        (format!("--node {url} --set password=s3cret"), true),
+        (format!("--node {url}"), true),
+        (format!("{user} --set password=s3cret"), true),
     ] {
         scene.redis(0, "SET job another");
         let message = message_of(
