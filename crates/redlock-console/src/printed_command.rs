@@ -115,8 +115,6 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
     // it shows a login in each URL even if that comes from other settings.
     match given {
         Some(text) if mask_passwords(&text) != text => Some(shown),
-        // The name of a socket's parameter `pass` can be percent-encoded.
-        Some(text) if text.contains('%') && shown.contains("pass=") => Some(shown),
         Some(file) if name.ends_with("_file") => Some(absolute(Path::new(&file))),
         Some(variable) if name.ends_with("_env") => Some(variable),
         Some(urls) if name.ends_with("nodes") => Some(urls.lines().collect::<Vec<_>>().join(",")),

@@ -4,15 +4,14 @@
 pub(crate) const HIDDEN: &str = "***";
 /// The name suffix of the settings and options that hold passwords.
 const PASSWORD: &str = "password";
-/// The forms of the parameter that has the password in the URL of a Unix socket.
-const PASSWORD_PARAMETERS: [&str; 2] = ["?pass=", "&pass="];
+/// The parameter that has the password in the URL of a Unix socket.
+const PASSWORD_PARAMETER: &str = "pass";
 
 /// Masks the passwords in an argument or option value, both in URLs and in `password=...`, which
 /// may be in capitals like the name of a variable.
 pub fn mask_passwords(text: &str) -> String {
     if let Some(value) = find_password_parameter(text) {
-        let (shown, name) = text[..value].split_at(value - "pass=".len());
-        return format!("{}{name}{HIDDEN}", mask_passwords(shown));
+        return format!("{}={HIDDEN}", mask_passwords(&text[..value - "=".len()]));
     }
     let lowercase = text.to_ascii_lowercase();
     let value = lowercase
@@ -122,8 +121,17 @@ pub fn mask_logins_in_output(line: &str) -> String {
 
 /// Returns the position at which the value of the first `pass` parameter begins.
 fn find_password_parameter(text: &str) -> Option<usize> {
-    let found = PASSWORD_PARAMETERS.map(|name| Some(text.find(name)? + name.len()));
-    found.into_iter().flatten().min()
+    text.match_indices(['?', '&']).find_map(|(at, _)| {
+        let mut letters = PASSWORD_PARAMETER.chars();
+        let rest = letters.try_fold(&text[at + 1..], strip_url_letter)?;
+        Some(text.len() - rest.strip_prefix('=')?.len())
+    })
+}
+
+/// Strips a leading letter, which may be percent-encoded.
+fn strip_url_letter(text: &str, letter: char) -> Option<&str> {
+    text.strip_prefix(letter)
+        .or_else(|| text.strip_prefix(&format!("%{:X}", u32::from(letter))))
 }
 
 /// Masks the user and password of each URL, even if they contain characters that need escaping.

@@ -12,6 +12,7 @@ fn passwords_are_masked_and_nothing_else() {
         ("redis://u:p@a?password=q", "redis://***@a?password=***"),
         ("redis://u:my password:1@a", "redis://***"),
         ("unix:///r.sock?pass=p&q", "unix:///r.sock?pass=***"),
+        ("unix:///r.sock?p%61ss=p", "unix:///r.sock?p%61ss=***"),
         (
             "redis://:p@a,unix:///r.sock?db=1&pass=p",
             "redis://***@a,unix:///r.sock?db=1&pass=***",
