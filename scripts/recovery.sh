@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Runs the manual's procedures for keeping, losing and removing the nodes' data, on real servers without persistence. The
-# commands are read from the pages. Takes about three minutes, mostly in quarantines.
+# Runs the manual's procedures for keeping, moving, losing and removing the nodes' data, on real servers. The commands are read
+# from the pages. Takes about four minutes, mostly in quarantines.
 #
-#   scripts/recovery.sh REDLOCK      uses five loopback ports from PORT (7410)
+#   scripts/recovery.sh REDLOCK      uses six loopback ports from PORT (7410)
 set -euo pipefail
 
 PORT=${PORT:-7410}
@@ -17,8 +17,11 @@ main() {
 
     restart_with_save
     make_durable
+    move_locks
     lose_most_nodes
     remove_keys
+    restore_renamed_command
+    replay_whole_file
     echo "recovery: all procedures work"
 }
 
@@ -45,6 +48,29 @@ make_durable() {
     redlock nodes wait
 }
 
+# One service moves to two of its servers and a new one, while another keeps the old list and holds a lock.
+move_locks() {
+    "$tool" run staying -- sh -c 'touch holding; until [ -e moved ]; do sleep 0.1; done' &
+    local holder=$!
+    until [ -e holding ]; do
+        kill -0 $holder || fail "the service that stays gets no lock"
+        sleep 0.1
+    done
+    redlock run moving -- true
+
+    start_server f
+    redlock init --yes --node "$(url f)/1" >/dev/null
+    REDLOCK_NODES=$(url b)/1,$(url c)/1,$(url f)/1
+    run_inline_code configuration "Move locks" "redlock nodes wait"
+    redlock run --no-wait moving -- true || fail "the service that has moved gets no lock"
+
+    configure a b c
+    redlock run --no-wait other -- true || fail "the move has shut out the service that stays"
+    touch moved
+    wait $holder || fail "the service that stays has lost its lock"
+    kill_servers f
+}
+
 lose_most_nodes() {
     kill_servers b c
     add_servers d e
@@ -66,8 +92,58 @@ remove_keys() {
     done
 }
 
+restore_renamed_command() {
+    local section="Restore a renamed command"
+    host=f
+    start_server f --appendonly yes --rename-command ZADD RANK
+    redis-cli RANK scores 7 alice
+
+    run_inline_code operations "$section" "redis-cli INFO" | grep '^unexpected_error_replies:0' ||
+        fail "the server does not report an intact append-only file"
+    run_inline_code operations "$section" "redis-cli BGREWRITEAOF"
+    await_log f "AOF rewrite finished successfully"
+    restart_server --appendonly yes
+    [ "$(redis-cli ZSCORE scores alice)" = 7 ] || fail "restoring a command has lost application data"
+}
+
+# A server such as Redis 7.0 replays transactions with the permissions of the user `default`.
+replay_whole_file() {
+    local section="Replay a whole append-only file" admin="user admin on >secret ~* &* +@all" default
+    host=f
+    printf 'MULTI\nSET invoice paid\nINCR payments\nEXEC\n' | redis-cli
+    printf '%s\n' "$admin" "user default off -@all" >f/users.acl
+    restart_server --appendonly yes --aclfile users.acl
+    redis-cli() { REDISCLI_AUTH=secret "$client" -p "$(port f)" --user admin "$@"; }
+    configure f
+    export REDLOCK_USERNAME=admin REDLOCK_PASSWORD=secret
+    if [ "$(redis-cli GET invoice)" = paid ]; then
+        [[ $("$server" --version) != *v=7.0.* ]] || fail "Redis 7.0 has not skipped the transaction"
+        echo "recovery: SKIPPED \"$section\", because this server skips no transaction"
+        return
+    fi
+    [[ $(redlock doctor) == *"$section"* ]] || fail "redlock doctor does not name the procedure for a skipped transaction"
+
+    [ "$(run_inline_code operations "$section" "redis-cli CONFIG SET")" = OK ] || fail "rewrites cannot be suspended"
+    await_log f NOPERM
+    default=$(inline_code operations "$section" "user default")
+    printf '%s\n' "$admin" "$default" >f/users.acl
+    restart_server --appendonly yes --aclfile users.acl
+    [ "$(redis-cli GET invoice)" = paid ] || fail "the skipped application data has not returned"
+    redlock nodes wait
+    [[ $(redlock doctor) != *"$section"* ]] || fail "redlock doctor still reports a skipped transaction"
+}
+
+# Restarts `host` with these options.
+restart_server() {
+    redis-cli shutdown save
+    wait "$(cat "$host.pid")"
+    start_server "$host" "$@"
+}
+
+url() { echo "redis://127.0.0.1:$(port "$1")"; }
+
 configure() {
-    REDLOCK_NODES=$(for name; do echo "redis://127.0.0.1:$(port "$name")"; done)
+    REDLOCK_NODES=$(for name; do url "$name"; done)
     export REDLOCK_NODES
 }
 
