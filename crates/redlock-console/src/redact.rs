@@ -4,8 +4,6 @@
 pub(crate) const HIDDEN: &str = "***";
 /// The name suffix of the settings and options that hold passwords.
 const PASSWORD: &str = "password";
-/// The parameter that has the password in the URL of a Unix socket.
-const PASSWORD_PARAMETER: &str = "pass";
 
 /// Masks the passwords in an argument or option value, both in URLs and in `password=...`, which
 /// may be in capitals like the name of a variable.
@@ -121,17 +119,22 @@ pub fn mask_logins_in_output(line: &str) -> String {
 
 /// Returns the position at which the value of the first `pass` parameter begins.
 fn find_password_parameter(text: &str) -> Option<usize> {
-    text.match_indices(['?', '&']).find_map(|(at, _)| {
-        let mut letters = PASSWORD_PARAMETER.chars();
-        let rest = letters.try_fold(&text[at + 1..], strip_url_letter)?;
-        Some(text.len() - rest.strip_prefix('=')?.len())
+    let mut end = 0;
+    text.split_inclusive('=').find_map(|part| {
+        end += part.len();
+        let (_, name) = part.strip_suffix('=')?.rsplit_once(['?', '&'])?;
+        is_password_parameter(name).then_some(end)
     })
 }
 
-/// Strips a leading letter, which may be percent-encoded.
-fn strip_url_letter(text: &str, letter: char) -> Option<&str> {
-    text.strip_prefix(letter)
-        .or_else(|| text.strip_prefix(&format!("%{:X}", u32::from(letter))))
+/// Whether `name` spells `pass`, the parameter that has the password in the URL of a Unix socket.
+/// The URL parser drops tabs and line breaks, and then decodes percent-encoded letters.
+fn is_password_parameter(name: &str) -> bool {
+    name.replace(['\t', '\r', '\n'], "")
+        .replace("%70", "p")
+        .replace("%61", "a")
+        .replace("%73", "s")
+        .eq_ignore_ascii_case("pass")
 }
 
 /// Masks the user and password of each URL, even if they contain characters that need escaping.

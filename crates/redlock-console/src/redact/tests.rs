@@ -13,6 +13,7 @@ fn passwords_are_masked_and_nothing_else() {
         ("redis://u:my password:1@a", "redis://***"),
         ("unix:///r.sock?pass=p&q", "unix:///r.sock?pass=***"),
         ("unix:///r.sock?p%61ss=p", "unix:///r.sock?p%61ss=***"),
+        ("unix:///r.sock?\tPass=p", "unix:///r.sock?\tPass=***"),
         (
             "redis://:p@a,unix:///r.sock?db=1&pass=p",
             "redis://***@a,unix:///r.sock?db=1&pass=***",
