@@ -61,7 +61,7 @@ move_locks() {
     start_server f
     redlock init --yes --node "$(url f)/1" >/dev/null
     REDLOCK_NODES=$(url b)/1,$(url c)/1,$(url f)/1
-    run_inline_code configuration "Move locks" "redlock nodes wait"
+    run_inline_code configuration "Move locks" "redlock nodes wait" || fail "the nodes refuse the new list"
     redlock run --no-wait moving -- true || fail "the service that has moved gets no lock"
 
     configure a b c
@@ -108,7 +108,7 @@ restore_renamed_command() {
 
 # A server such as Redis 7.0 replays transactions with the permissions of the user `default`.
 replay_whole_file() {
-    local section="Replay a whole append-only file" admin="user admin on >secret ~* &* +@all" default
+    local section="Replay a whole append-only file" admin="user admin on >secret ~* &* +@all" default findings
     host=f
     printf 'MULTI\nSET invoice paid\nINCR payments\nEXEC\n' | redis-cli
     printf '%s\n' "$admin" "user default off -@all" >f/users.acl
@@ -130,7 +130,8 @@ replay_whole_file() {
     restart_server --appendonly yes --aclfile users.acl
     [ "$(redis-cli GET invoice)" = paid ] || fail "the skipped application data has not returned"
     redlock nodes wait
-    [[ $(redlock doctor) != *"$section"* ]] || fail "redlock doctor still reports a skipped transaction"
+    findings=$(redlock doctor) || fail "redlock doctor reports a problem: $findings"
+    [[ $findings != *"$section"* ]] || fail "redlock doctor still reports a skipped transaction"
 }
 
 # Restarts `host` with these options.
