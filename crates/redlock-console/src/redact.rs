@@ -8,9 +8,6 @@ const PASSWORD: &str = "password";
 /// Masks the passwords in an argument or option value, both in URLs and in `password=...`, which
 /// may be in capitals like the name of a variable.
 pub fn mask_passwords(text: &str) -> String {
-    if let Some(value) = find_password_parameter(text) {
-        return format!("{}={HIDDEN}", mask_passwords(&text[..value - "=".len()]));
-    }
     let lowercase = text.to_ascii_lowercase();
     let value = lowercase
         .match_indices(PASSWORD)
@@ -18,11 +15,12 @@ pub fn mask_passwords(text: &str) -> String {
     let value = value
         .into_iter()
         .find(|at| text[*at..].starts_with(['=', ':', ' ']));
-    let Some(at) = value else {
+    let parameter = find_password_parameter(text).map(|value| value - "=".len());
+    let Some(at) = value.into_iter().chain(parameter).min() else {
         return mask_logins(text);
     };
-    // If an `@` follows, the word "password" may itself be part of a URL's credentials. In that
-    // case mask everything after the `://`.
+    // If an `@` follows, the name that was found may itself be part of a URL's credentials. In
+    // that case mask everything after the `://`.
     let scheme = text[..at].rfind("://").filter(|_| text[at..].contains('@'));
     let shown = scheme.map_or(at + 1, |scheme| scheme + "://".len());
     mask_logins(&text[..shown]) + HIDDEN

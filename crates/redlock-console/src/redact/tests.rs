@@ -11,6 +11,7 @@ fn passwords_are_masked_and_nothing_else() {
         ),
         ("redis://u:p@a?password=q", "redis://***@a?password=***"),
         ("redis://u:my password:1@a", "redis://***"),
+        ("redis://u:p&pass=q@a", "redis://***"),
         ("unix:///r.sock?pass=p&q", "unix:///r.sock?pass=***"),
         ("unix:///r.sock?p%61ss=p", "unix:///r.sock?p%61ss=***"),
         ("unix:///r.sock?\tPass=p", "unix:///r.sock?\tPass=***"),
