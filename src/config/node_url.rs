@@ -197,13 +197,13 @@ impl NodeUrl {
         let mut url = format!("{}://", self.scheme_name());
         let mut parameters = Vec::new();
         if let Location::Socket(path) = &self.location {
-            url += path;
+            url += &escape(path, "%?#");
             parameters.extend(db.map(|db| format!("db={db}")));
-            parameters.extend(user.map(|user| format!("user={user}")));
+            parameters.extend(user.map(|user| format!("user={}", escape(&user, "%&+#"))));
             parameters.extend(has_password.then(|| "pass=***".to_owned()));
         } else {
             if has_password {
-                url += &format!("{}:***@", user.unwrap_or_default());
+                url += &format!("{}:***@", escape(&user.unwrap_or_default(), "%:/?#"));
             }
             url += &format!("{}{db_suffix}", self.location.format_for_url());
         }
@@ -250,6 +250,21 @@ impl NodeUrl {
             Location::Sentinel { .. } => format!("redis{tls}{SENTINEL_SUFFIX}"),
         }
     }
+}
+
+/// Percent-encodes the `reserved` characters, because the CLI prints commands with redacted URLs.
+/// Unlike `utf8_percent_encode`, it keeps non-ASCII letters readable.
+#[cfg(feature = "config")]
+fn escape(text: &str, reserved: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if reserved.contains(character) {
+            escaped += &format!("%{:02X}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 /// Splits a URL into its scheme and the text after `://`. A socket's URL may omit the two slashes,

@@ -46,6 +46,11 @@ fn a_url_is_shown_with_its_parameters_but_without_its_password() {
             "unix:///r.sock?pass=p&user=u&db=1",
             "unix:///r.sock?db=1&user=u&pass=***",
         ),
+        ("redis://a%3Ab%2F+é:p@h", "redis://a%3Ab%2F+é:***@h:6379"),
+        (
+            "unix:///r%3F%25.sock?user=a%2Bb:&pass=p",
+            "unix:///r%3F%25.sock?user=a%2Bb:&pass=***",
+        ),
     ] {
         assert_eq!(NodeUrl::parse(1, text).unwrap().redacted_url(), shown);
     }
