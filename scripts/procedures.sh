@@ -29,7 +29,7 @@ run_block() {
 # Prints inline code. The arguments are the page, the section's heading, and the text with which the code begins.
 inline_code() {
     sed -n "/^##* $2\$/,/^#/ p" "$root/docs/${1}.md" | grep -o -m 1 "\`$3[^\`]*\`" | tr -d '`' ||
-        fail "docs/$1.md, \"$2\" has no \`$3\`"
+        fail "docs/${1}.md, \"$2\" has no \`$3\`"
 }
 
 run_inline_code() {
