@@ -19,6 +19,10 @@ pub(super) const DOCKER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a `docker` command that may pull an image over a slow network.
 pub(super) const PULL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
+/// Why the tool cannot reach or recognize a container.
+pub(super) const NO_OWN_ADDRESS: &str = "the container has no IP address of its own: it has exited, \
+                                         or it shares another container's network";
+
 /// Advice that is added to the error if runc has given up freezing a container.
 const FREEZE_HINT: &str = "a process cannot be paused while it waits for a busy disk, so stop \
                            other writes to Docker's disk, such as builds";

@@ -12,8 +12,8 @@ use super::super::resp::{self, Reply};
 use super::super::server::Data;
 use super::super::wait::poll_with_timeout;
 use super::docker::{
-    inspect, log_tail, names_with_labels, pause, run_docker, run_docker_with_plain_error,
-    start_if_stopped,
+    NO_OWN_ADDRESS, inspect, log_tail, names_with_labels, pause, run_docker,
+    run_docker_with_plain_error, start_if_stopped,
 };
 use super::docker_data::wipe_data;
 use super::docker_network::TemporaryNetwork;
@@ -33,7 +33,7 @@ const READY_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 const HINT: &str =
     "run `make docker-up` in a checkout of redlock-quorum to start or repair the five containers";
 /// Advice that is added to the error if a container has exited after its start.
-const EXIT_HINT: &str = "check that the container's image can run `redis-server`";
+const EXIT_HINT: &str = "a node needs its own network, and an image that can run `redis-server`";
 /// The usual reasons why a running container does not answer at its address.
 const UNREACHABLE_HINT: &str = "if its redis.conf sets another port, repeat that as `--port` on the \
     server's command line; if rootless Docker or Docker Desktop hides the containers' addresses from \
@@ -487,8 +487,7 @@ impl Container {
         };
         let found = run_docker_with_plain_error(&arguments).map_err(hinted)?;
         let Some((image, network, address)) = parse_inspect_output(&found) else {
-            let detail = "the container has no IP address, so it is not running";
-            return Err(hinted(detail.to_owned()));
+            return Err(hinted(NO_OWN_ADDRESS.to_owned()));
         };
         Ok(Self {
             image: image.to_owned(),
