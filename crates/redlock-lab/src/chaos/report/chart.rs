@@ -7,7 +7,7 @@ use redlock_console::output::percentile;
 use redlock_console::picture::Picture;
 
 use super::ReportData;
-use super::time_axis::{LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
+use super::time_axis::{LEFT, RIGHT, TimeAxis, WIDTH, format_compact, scrollable};
 use super::timeline::{draw_label, draw_time_axis};
 
 const HEIGHT: f64 = 170.0;
@@ -75,5 +75,5 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         let line = format!("class=\"line {class}\" d=\"{path}\"");
         picture.add("path", line, "");
     }
-    picture.end_in_page("chart", WIDTH, HEIGHT, "Acquire latency")
+    scrollable(&picture.end_in_page("chart", WIDTH, HEIGHT, "Acquire latency"))
 }

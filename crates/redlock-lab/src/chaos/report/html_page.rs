@@ -71,11 +71,12 @@ fn overlaps_heading(data: ReportData<'_>) -> String {
 fn describe_setup(data: ReportData<'_>) -> String {
     let ReportData { run, log, .. } = data;
     format!(
-        "{} ({}), quorum {}, TTL {:?}, {}, {:.0} s, seed {}",
+        "{} ({}), quorum {}, TTL {:?}, clock drift {} %, {}, {:.0} s, seed {}",
         pluralize(run.scenario.nodes.len(), "node"),
         run.node_source.name(),
         run.guarantees.quorum,
         run.guarantees.ttl,
+        run.guarantees.drift_ppm as f64 / 1e4,
         match log.service.instances.len() {
             0 => pluralize(log.clients.len(), "client"),
             instances => format!(

@@ -75,5 +75,10 @@ pub(super) fn format_compact(number: f64) -> String {
     text.trim_end_matches(".0").to_owned()
 }
 
+/// Wraps a picture, so that it scrolls on a screen that is too narrow for its labels.
+pub(super) fn scrollable(picture: &str) -> String {
+    format!("<div class=\"wide\">{picture}</div>")
+}
+
 #[cfg(test)]
 mod tests;

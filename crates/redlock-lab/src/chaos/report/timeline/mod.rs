@@ -14,7 +14,7 @@ use redlock_testing::{Clients, FaultDuration, Link, Nemesis};
 use self::instances::LockRows;
 use self::legend::Legend;
 use super::ReportData;
-use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact};
+use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact, scrollable};
 use crate::chaos::event::resource_name;
 use crate::chaos::judge::describe_violation;
 use crate::chaos::plan::FaultAction;
@@ -83,7 +83,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     let picture = timeline
         .picture
         .end_in_page("timeline", WIDTH, height, label);
-    timeline.legend.into_html() + &picture
+    timeline.legend.into_html() + &scrollable(&picture)
 }
 
 /// An SVG stripe pattern that makes states distinguishable without colour.
