@@ -211,3 +211,75 @@ fn the_error_for_a_container_that_does_not_answer_names_both_causes() {
     scene.kill(&[0]);
     chaos_in_own_container(&scene, "unused").tells(71, "…redis.conf…`--port`…rootless Docker…");
 }
+
+/// A Docker whose node is the server on the port `$port`, and whose instances restart always. All
+/// instances claim the address of this host.
+const RESTARTING: &str = r#"
+case $* in
+    *.Args*) echo redis-server --port $port ;;
+    *RestartPolicy*) echo always ;;
+    *IPAMConfig*) echo network, ;;
+    *GlobalIPv6Address*) echo 127.0.0.1 ;;
+    *'not .State.Running'*) ;;
+    *StartedAt*) echo latest-start ;;
+    logs*) echo "$3" ;;
+    events* | wait*) exec sleep 600 ;;
+    *) echo image host ;;
+esac
+"#;
+
+/// Tests containers under this fault. `cases` are arms of a shell `case` on Docker's subcommand.
+fn chaos_of_containers(fault: &str, cases: &str, options: &str) -> (Scene, Ended) {
+    let scene = calm_scenario(&format!("duration = '1s'\nclients = 1\n{fault}"));
+    let port = scene.cluster.port(0);
+    let docker = format!("port={port}\ncase $1 in {cases} esac\n{RESTARTING}");
+    let common = "--yes --json --scenario mine.toml --start-timeout 0s --nodes docker:node";
+    let ended = with_docker(&scene, &docker, &format!("{common} --report . {options}"));
+    (scene, ended)
+}
+
+#[test]
+fn a_crash_that_docker_restarts_fails_the_run_and_the_next_output_is_followed() {
+    let events = "events) printf '%s\\n' start 'die 74' start 'die 101' start ;;";
+    let check = "until [ $(grep -c since=latest-start instance-0.log) = 2 ]; do sleep 0.1; done";
+    let options = format!("--instances docker:app --check '{check}'");
+    let (_scene, ended) = chaos_of_containers("", events, &options);
+    let expected = json!({
+        "wrong": ["app exited with code 101 at …, and Docker restarted it"],
+        "warnings": ["app exited with code 74 at …"],
+    });
+    reports(&ended, 1, &expected);
+    ended.tells(1, "…exit with 75…");
+}
+
+#[test]
+fn a_kill_by_the_tool_is_no_crash() {
+    let kill = "fault = [{ nemesis = 'kill-client', at = '0s', for = '100ms' }]";
+    let docker = "kill) touch killed; until [ -e died ]; do sleep 0.1; done ;; \
+                  events) [ -e died ] && exec sleep 600; until [ -e killed ]; do sleep 0.1; done; \
+                          echo die 137; touch died ;;";
+    let (_scene, ended) = chaos_of_containers(kill, docker, "--instances docker:app");
+    let expected = json!({ "wrong": [], "faults": [{ "nemesis": "kill-client" }] });
+    reports(&ended, 2, &expected);
+}
+
+#[test]
+fn a_run_is_inconclusive_if_docker_reports_no_events() {
+    let events = "events) echo access denied >&2; exit 1 ;;";
+    let options = "--instances docker:app --duration 1h";
+    let (_scene, ended) = chaos_of_containers("", events, options);
+    let why = "the exits of app could not be observed: …access denied";
+    reports(&ended, 2, &json!({ "untested": [why] }));
+}
+
+/// The first instance is cut off, and Docker gives its address to the second, which then locks.
+#[test]
+fn an_instance_that_is_cut_off_is_not_credited_with_the_locks_at_its_address() {
+    let cut = "fault = [{ nemesis = 'cut-client', clients = 'next', at = '0s', for = '100ms' }]";
+    let docker = "network) [ $2 = disconnect ] || \
+                      redlock run --node redis://127.0.0.1:$port lock:x -- sleep 0.1 ;;";
+    let (_scene, ended) = chaos_of_containers(cut, docker, "--instances docker:idle,worker");
+    let report: Value = serde_json::from_str(&ended.stdout).unwrap();
+    let instances = json!([{ "name": "idle", "locks": 0 }, { "name": "worker", "locks": 1 }]);
+    assert_fits(&report["instances"], &instances);
+}

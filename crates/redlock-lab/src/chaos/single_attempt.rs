@@ -6,6 +6,7 @@ use redlock_console::settings::value_of;
 use redlock_quorum::{RedlockBuilder, Settings};
 
 use super::Args;
+use super::judge::crashes;
 use super::run_log::RunLog;
 use super::scenario::Scenario;
 
@@ -66,6 +67,7 @@ pub(super) fn describe_more_attempts(scenario: &Scenario, settings: &Settings) -
 pub(super) fn explain_exit(scenario: &Scenario, log: &RunLog) -> Option<String> {
     let mut instances = log.service.instances.iter();
     let has_exited = instances.any(|instance| instance.exited_at.is_some());
+    let has_exited = has_exited || crashes::advice(log).is_some();
     (scenario.has_single_attempt() && has_exited).then(|| {
         format!(
             "An instance may have exited only because {CAUSE}. If it ended at a busy lock, as a \

@@ -124,6 +124,10 @@ impl Timeline<'_> {
         if let Some(exited_at) = log.service.instances[instance].exited_at {
             self.draw_instant_marker("lost", exited_at, height, "exited on its own");
         }
+        for crash in log.service.crashes_of(instance) {
+            let text = format!("exited with code {}, and was restarted", crash.code);
+            self.draw_instant_marker("lost", crash.at, height, &text);
+        }
     }
 
     /// Numbers the faults that hit a holder, and draws the arrows to their successors.

@@ -1,0 +1,211 @@
+//! The follower of a container that has a restart policy. It reports each exit, and follows the
+//! container's output and addresses from one run to the next.
+//!
+//! The exit codes come from `docker events`. `docker wait` misses exits in a crash loop, and can
+//! print 0 for a crash after a restart.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use redlock_console::{Exit, Failure, clock};
+use redlock_testing::ClientContainer;
+use rustix::process::Signal;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::docker::{OutputStart, print_output_command, run_docker};
+use super::environment::Environment;
+use super::log::{OutputLine, Source};
+use super::process_tree::ProcessTree;
+use super::{EVENT_CAPACITY, ServiceEvent};
+
+/// The script that prints the [`DockerEvent`]s of the container `$1`, since its latest start. It
+/// selects the container by its ID, because the name `web-1` would also select `web-10`.
+const PRINT_EVENTS: &str = r#"
+own=$(docker inspect --type container --format '--filter=container={{.Id}} --since={{.State.StartedAt}}' "$1") &&
+    docker events $own --filter=event=start --filter=event=die --format '{{.Action}} {{index .Actor.Attributes "exitCode"}}'
+echo disconnected
+"#;
+
+/// How long the last lines of a run that has ended may take to arrive.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What has happened to a container that has a restart policy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ContainerEvent {
+    /// The container has exited by itself. Docker restarts it, unless `Stopped` follows.
+    Exited { code: u8 },
+    /// Docker does not restart the container after its latest exit.
+    Stopped { code: u8 },
+    /// Docker has failed, so that an exit could go unnoticed.
+    Unobservable { why: String },
+}
+
+/// Follows a container. Dropping this value ends that, and leaves the container as it is.
+pub(super) struct RestartFollower {
+    docker_events: ProcessTree,
+    expects_kill: Arc<AtomicBool>,
+    task: JoinHandle<()>,
+}
+
+impl RestartFollower {
+    pub(super) async fn start(
+        container: &Arc<ClientContainer>,
+        instance: usize,
+        from: OutputStart,
+        events: &mpsc::Sender<ServiceEvent>,
+    ) -> Result<Self, Failure> {
+        let (sender, lines) = mpsc::channel(EVENT_CAPACITY);
+        let words = ["sh", "-c", PRINT_EVENTS, "sh", container.name()].map(OsString::from);
+        let source = Source::Instance(instance);
+        let docker_events =
+            ProcessTree::start(&words, &Environment::default(), source, sender).await?;
+        let expects_kill = Arc::new(AtomicBool::new(false));
+        let mut task = Task {
+            container: Arc::clone(container),
+            instance,
+            events: events.clone(),
+            expects_kill: Arc::clone(&expects_kill),
+            output: None,
+            has_exited: false,
+            last_message: String::new(),
+        };
+        task.follow_output(from).await?;
+        Ok(Self {
+            docker_events,
+            expects_kill,
+            task: tokio::spawn(task.run(lines)),
+        })
+    }
+
+    /// Announces the tool's own kill, which is no crash.
+    pub(super) fn expect_kill(&self) {
+        self.expects_kill.store(true, Ordering::SeqCst);
+    }
+
+    /// Stops following, and waits until the events that have arrived are reported.
+    pub(super) async fn stop(self) {
+        self.docker_events.kill().await;
+        if let Err(error) = self.task.await {
+            std::panic::resume_unwind(error.into_panic());
+        }
+    }
+}
+
+/// A line of [`PRINT_EVENTS`].
+enum DockerEvent {
+    Start,
+    Die { code: u8 },
+    Disconnected,
+}
+
+impl DockerEvent {
+    /// Returns `None` for a warning or an error of the `docker` command.
+    fn parse(line: &str) -> Option<Self> {
+        match line.split_once(' ').unwrap_or((line, "")) {
+            ("start", _) => Some(Self::Start),
+            ("die", code) => Some(Self::Die {
+                // Docker reports -1 if it does not know the code.
+                code: code.parse().unwrap_or(u8::MAX),
+            }),
+            ("disconnected", "") => Some(Self::Disconnected),
+            _ => None,
+        }
+    }
+}
+
+/// The task that turns Docker's events into [`ContainerEvent`]s.
+struct Task {
+    container: Arc<ClientContainer>,
+    instance: usize,
+    events: mpsc::Sender<ServiceEvent>,
+    expects_kill: Arc<AtomicBool>,
+    /// The command that prints the output of the container's latest run.
+    output: Option<ProcessTree>,
+    /// Whether the run that `output` follows has ended.
+    has_exited: bool,
+    /// The latest line of the `docker` command that was no event.
+    last_message: String,
+}
+
+impl Task {
+    async fn run(mut self, mut lines: mpsc::Receiver<ServiceEvent>) {
+        while let Some(ServiceEvent::Output { line, .. }) = lines.recv().await {
+            if let Err(why) = self.handle_line(line).await {
+                self.report(clock::now(), ContainerEvent::Unobservable { why })
+                    .await;
+                break;
+            }
+        }
+        if let Some(output) = self.output {
+            output.kill().await;
+        }
+    }
+
+    async fn handle_line(&mut self, line: OutputLine) -> Result<(), String> {
+        match DockerEvent::parse(&line.text) {
+            Some(DockerEvent::Start) => self.handle_start().await,
+            Some(DockerEvent::Die { code }) => self.handle_exit(code, line.at).await,
+            Some(DockerEvent::Disconnected) => {
+                Err(format!("`docker events` has ended: {}", self.last_message))
+            }
+            None => {
+                self.last_message = line.text;
+                Ok(())
+            }
+        }
+    }
+
+    async fn handle_start(&mut self) -> Result<(), String> {
+        run_docker(&self.container, ClientContainer::refresh_addresses).await?;
+        if std::mem::take(&mut self.has_exited) {
+            let followed = self.follow_output(OutputStart::LatestStart).await;
+            followed.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    async fn handle_exit(&mut self, code: u8, at: u64) -> Result<(), String> {
+        if self.expects_kill() && code == Exit::by_signal(Signal::KILL).code() {
+            return Ok(());
+        }
+        self.has_exited = true;
+        // The exit is reported first, because a busy daemon replies only after the restart.
+        self.report(at, ContainerEvent::Exited { code }).await;
+        run_docker(&self.container, ClientContainer::refresh_addresses).await?;
+        let last_code = run_docker(&self.container, ClientContainer::final_exit_code).await?;
+        if let Some(code) = last_code.filter(|_| !self.expects_kill()) {
+            self.report(at, ContainerEvent::Stopped { code }).await;
+        }
+        Ok(())
+    }
+
+    /// Follows the output of the latest run, after the last lines of the previous run.
+    async fn follow_output(&mut self, from: OutputStart) -> Result<(), Failure> {
+        if let Some(previous) = self.output.take() {
+            previous.wait_for_descendants(OUTPUT_TIMEOUT).await;
+        }
+        let words = print_output_command(&self.container, from, "");
+        let source = Source::Instance(self.instance);
+        let events = self.events.clone();
+        let output = ProcessTree::start(&words, &Environment::default(), source, events).await?;
+        self.output = Some(output);
+        Ok(())
+    }
+
+    fn expects_kill(&self) -> bool {
+        self.expects_kill.load(Ordering::SeqCst)
+    }
+
+    async fn report(&self, at: u64, event: ContainerEvent) {
+        let event = ServiceEvent::Container {
+            instance: self.instance,
+            event,
+            at,
+        };
+        // An error means that the run is over.
+        let _ = self.events.send(event).await;
+    }
+}
