@@ -2,7 +2,7 @@
 # Tests the example service in examples/shop with `redlock chaos`.
 #
 #   scripts/shop.sh compose REDLOCK SHOP     as containers, beside docker nodes; MISTAKE plants a mistake, SCENARIO is
-#                                            service or lock-errors, and REPORT names the report's directory
+#                                            service, lock-errors or a file, and REPORT names the report's directory
 #   scripts/shop.sh mistakes REDLOCK SHOP    as processes: the correct shop has to be clean with each of SEEDS (5) seeds,
 #                                            and each mistake has to be found with four seeds in five; VARIANTS selects
 #                                            some of them, and JOBS (3) is the number of simultaneous runs. The correct shop
@@ -13,7 +13,7 @@
 set -eu
 
 MISTAKES="no-lock reads-before-lock ignores-token ignores-loss fences-only-write proceeds-on-error \
-ends-on-error ends-on-outage leaks-guard opposite-order"
+ends-on-error ends-on-outage leaks-guard opposite-order panics-on-loss"
 CLEAN='^CLEAN.*no bug of your service'
 BROKEN='the check failed: .* broken'
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
@@ -73,6 +73,7 @@ mistakes() {
             ends-on-*) expect service "$variant" 'repeatedly, but stopped' $most ;;
             leaks-guard) expect service "$variant" 'has not changed hands' $most ;;
             opposite-order) expect service "$variant" 'deadlock at' $most ;;
+            panics-on-loss) expect service "$variant" 'exited with code 101' $most ;;
             *) expect service "$variant" "$BROKEN" $most ;;
         esac
     done

@@ -7,6 +7,7 @@
 x-node: &node
   image: ${REDLOCK_NODE_IMAGE:-redis:7-alpine}
   command: [redis-server, --dir, /data, --save, "", --appendonly, "yes", --appendfsync, always, --protected-mode, "no"]
+  restart: unless-stopped
 
 services:
   redis-a: *node
@@ -16,6 +17,7 @@ services:
   shop:
     image: ${SHOP_IMAGE:-shop:local}
     command: shop serve /data/shop.db ${MISTAKE:-}
+    restart: unless-stopped
     deploy:
       replicas: 3
     environment:

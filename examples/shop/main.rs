@@ -1,4 +1,4 @@
-//! A service that `redlock chaos` tests, with ten mistakes that it finds.
+//! A service that `redlock chaos` tests, with eleven mistakes that it finds.
 //!
 //! `make shop` runs three containers of it under faults; `make shop MISTAKE=ignores-token` plants a
 //! mistake. `compose.yaml` and `ci.yaml` in this directory are meant to be copied.
@@ -170,6 +170,7 @@ impl Shop {
                 self.books.record_mail(leadership.fence())?;
                 sleep(MAIL_INTERVAL).await;
             }
+            assert!(self.mistake != Mistake::PanicsOnLoss, "the lock is lost");
             println!("lost the leadership, and stopped sending mail");
         }
     }

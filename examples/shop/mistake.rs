@@ -16,9 +16,10 @@ pub(crate) enum Mistake {
     EndsOnOutage,
     LeaksGuard,
     OppositeOrder,
+    PanicsOnLoss,
 }
 
-const NAMES: [(&str, Mistake); 10] = [
+const NAMES: [(&str, Mistake); 11] = [
     ("no-lock", Mistake::NoLock),
     ("reads-before-lock", Mistake::ReadsBeforeLock),
     ("ignores-token", Mistake::IgnoresToken),
@@ -29,6 +30,7 @@ const NAMES: [(&str, Mistake); 10] = [
     ("ends-on-outage", Mistake::EndsOnOutage),
     ("leaks-guard", Mistake::LeaksGuard),
     ("opposite-order", Mistake::OppositeOrder),
+    ("panics-on-loss", Mistake::PanicsOnLoss),
 ];
 
 impl Mistake {
