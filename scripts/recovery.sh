@@ -48,7 +48,8 @@ make_durable() {
     redlock nodes wait
 }
 
-# One service moves to two of its servers and a new one, while another keeps the old list and holds a lock.
+# One service moves to two of its servers and a new one, with the lock of a finished job. Another service keeps the old list, and
+# holds a lock.
 move_locks() {
     "$tool" run staying -- sh -c 'touch holding; until [ -e moved ]; do sleep 0.1; done' &
     local holder=$!
@@ -56,13 +57,17 @@ move_locks() {
         kill -0 $holder || fail "the service that stays gets no lock"
         sleep 0.1
     done
-    redlock run moving -- true
-
     start_server f
     redlock init --yes --node "$(url f)/1" >/dev/null
+    local old_nodes=$REDLOCK_NODES hold_seconds=15
+    redlock run --hold-at-least ${hold_seconds}s moving -- true
+
+    sleep $hold_seconds # step 3
     REDLOCK_NODES=$(url b)/1,$(url c)/1,$(url f)/1
     run_inline_code configuration "Move locks" "redlock nodes wait" || fail "the nodes refuse the new list"
     redlock run --no-wait moving -- true || fail "the service that has moved gets no lock"
+    REDLOCK_NODES=$old_nodes redlock run --no-wait moving -- true ||
+        fail "a finished job has run again while its lock on the old nodes lasts"
 
     configure a b c
     redlock run --no-wait other -- true || fail "the move has shut out the service that stays"
