@@ -14,6 +14,9 @@ pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(3);
 /// The node timeouts that a survey or a reconnect may take on a healthy node. A survey that fails
 /// later has met a stall, because the client closes a silent connection after four at the earliest.
 const NODE_TIMEOUTS_OF_GRACE: u32 = 3;
+/// The longest time that a reconnect may take on a nearby node: the grace of the default timeout.
+/// A longer timeout does not slow a reconnect, and would hide outages of a second.
+const RECONNECT_GRACE_MAX: Duration = Duration::from_millis(750);
 
 /// The timing of one survey.
 #[derive(Clone, Debug)]
@@ -53,6 +56,7 @@ impl Delays {
         let grace = usual
             .max(node_timeout * NODE_TIMEOUTS_OF_GRACE)
             .min(OUTAGE_MAX);
+        let reconnect_grace = grace.min(usual.max(RECONNECT_GRACE_MAX));
         let mut delays = Self::default();
         let mut first_failure: Option<Range<Duration>> = None;
         let mut due = Duration::ZERO;
@@ -76,7 +80,7 @@ impl Delays {
                 if length(&failure) > grace {
                     delays.replies.push(recovered - failure.start);
                     delays.outages.push(failure.start..recovered);
-                } else if recovered > failure.end + grace {
+                } else if recovered > failure.end + reconnect_grace {
                     delays.outages.push(failure.end..recovered);
                 }
             }
