@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use redlock_console::output::setting;
+use redlock_console::settings::value_of;
 use redlock_quorum::Settings;
 
 use super::proposals::{clock_drift_factor, duration_setting};
@@ -42,15 +43,43 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
             setting(proposal),
         ));
     }
-    let nodes = settings.nodes();
-    let allows_lost_writes = settings.nodes_allowing_lost_writes().next().is_some();
-    if let Verdict::Wasteful(proposal) =
-        rules::judge_quorum(settings.quorum(), nodes, allows_lost_writes)
-    {
-        warnings.push(format!(
-            "quorum: a quorum of all {nodes} nodes means that one failure stops all locking; use \
-             {proposal}"
-        ));
-    }
+    warnings.extend(quorum_warnings(settings));
     warnings
 }
+
+/// Returns a warning for each node list whose quorum tolerates no failure.
+fn quorum_warnings(settings: &Settings) -> Vec<String> {
+    let allows_lost_writes = settings.nodes_allowing_lost_writes().next().is_some();
+    let warning = |setting: &str, nodes: usize, what: &str, note: &str| {
+        let quorum = value_of(settings, setting).parse().ok()?;
+        let Verdict::Wasteful(proposal) = rules::judge_quorum(quorum, nodes, allows_lost_writes)
+        else {
+            return None;
+        };
+        Some(format!(
+            "{setting}: a quorum of all {nodes} {what} means that one failure stops all locking; \
+             use {proposal}{note}"
+        ))
+    };
+    if !settings.changes_nodes() {
+        return Vec::from_iter(warning("quorum", settings.nodes(), "nodes", ""));
+    }
+    // No URL contains the separator.
+    let [old, new] =
+        ["nodes", "next_nodes"].map(|list| value_of(settings, list).split(", ").count());
+    // Only the quorum changes, so the proposal could equal the other list's, which is refused.
+    if old == settings.nodes() && new == settings.nodes() {
+        return Vec::new();
+    }
+    let of_old = warning(
+        "quorum",
+        old,
+        "entries of `nodes`",
+        " (the new list has next_quorum)",
+    );
+    let of_new = warning("next_quorum", new, "entries of `next_nodes`", "");
+    of_old.into_iter().chain(of_new).collect()
+}
+
+#[cfg(test)]
+mod tests;
