@@ -7,6 +7,6 @@ macro_rules! moved_locks_warning {
     () => {
         "Do not move locks to other nodes, databases or names by simply redeploying their \
          clients, because a lock could get a second holder; follow docs/configuration.md, \
-         \"Change settings in a running fleet\"."
+         \"Move locks\"."
     };
 }

@@ -253,10 +253,9 @@ fn node_count_finding(nodes: &[SurveyedNode]) -> Option<Finding> {
         1 => Some(note(
             Vec::new(),
             "a single node is a single point of failure".to_owned(),
-            format!(
-                "Use 3 nodes to tolerate one failure, or 5 nodes to tolerate two. \
-                 {MOVED_LOCKS_WARNING}"
-            ),
+            "Use 3 nodes to tolerate one failure, or 5 to tolerate two. Do not simply change a list \
+             that is in use; see docs/configuration.md, \"Move locks\"."
+                .to_owned(),
         )),
         even if even.is_multiple_of(2) => Some(note(
             Vec::new(),
