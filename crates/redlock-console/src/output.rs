@@ -157,16 +157,18 @@ impl Medium {
     }
 }
 
-/// Splits `text` at its spaces, except for those between a pair of backticks.
+/// Splits `text` at its spaces, except for those in code. A backtick at the start of a word always
+/// begins code, so that a stray one in another client's label cannot affect a later command. Any
+/// other backtick ends code, unless it is escaped.
 fn unbreakable_words(text: &str) -> impl Iterator<Item = &str> {
-    let mut rest = Some(text);
-    std::iter::from_fn(move || {
-        let text = rest?;
-        let code = text.strip_prefix('`').and_then(|code| code.find('`'));
-        let from = code.map_or(0, |length| length + 1);
-        let end = text[from..].find(' ').map_or(text.len(), |at| from + at);
-        rest = text.get(end + 1..);
-        Some(&text[..end])
+    let mut is_code = false;
+    let mut previous = ' ';
+    text.split(move |character| {
+        if character == '`' && previous != '\\' {
+            is_code = previous == ' ';
+        }
+        previous = character;
+        character == ' ' && !is_code
     })
 }
 

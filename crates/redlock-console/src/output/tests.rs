@@ -75,6 +75,19 @@ fn text_is_wrapped_only_on_a_terminal() {
     assert_eq!(Medium::Pipe.lines("it: ", "one\n  two"), "it: one\n  two");
 }
 
+/// A command that is cut after `env` prints the environment, and its rest acts on other nodes.
+#[test]
+fn backticks_in_an_owner_or_a_name_do_not_let_a_command_be_wrapped() {
+    for text in ["a b", "a `b", "a` b", "a `", r"a b\"] {
+        let command = format!("`env A= redlock break {} --yes`", crate::quote(text));
+        let filled = terminal(10).fill("", &format!("{text} holds it; {command} removes it"));
+        assert!(
+            filled.ends_with(&format!("{command}\n    removes\n    it")),
+            "{filled}"
+        );
+    }
+}
+
 #[test]
 fn percentiles_use_the_nearest_rank_without_interpolation() {
     let values = || (1..=200).rev().map(Duration::from_millis);

@@ -7,6 +7,11 @@ fn only_what_a_shell_would_change_is_quoted() {
         ("", "''"),
         ("exit 3", "'exit 3'"),
         ("it's", r"'it'\''s'"),
+        // Within single quotes, fish would read `\'` as an apostrophe, and then run `b`.
+        (r"a\';b", r"'a'\\''\'';b'"),
+        ("a`b", r"'a'\`'b'"),
+        ("=ls", "'=ls'"),
+        ("%self", "'%self'"),
     ];
     for (word, expected) in table {
         assert_eq!(quote(word), expected);
