@@ -18,10 +18,23 @@ pub(crate) fn warn_rate_limited(kind: &'static str, line: fmt::Arguments<'_>) {
         .unwrap_or_else(PoisonError::into_inner)
         .admit(kind, now());
     match suppressed_before {
-        Some(0) => tracing::warn!("{line}"),
-        Some(repeated) => tracing::warn!(repeated, "{line}"),
+        Some(0) => tracing::warn!("{}", escape_controls(line)),
+        Some(repeated) => tracing::warn!(repeated, "{}", escape_controls(line)),
         None => {}
     }
+}
+
+/// Escapes line breaks, terminal codes and other unprintable characters. A warning may quote a
+/// client, which could otherwise forge lines of the log even without the password.
+fn escape_controls(line: fmt::Arguments<'_>) -> String {
+    let mut escaped = String::new();
+    for character in line.to_string().chars() {
+        match character {
+            '"' | '\'' | '\\' => escaped.push(character),
+            _ => escaped.extend(character.escape_debug()),
+        }
+    }
+    escaped
 }
 
 /// For each kind of warning: when it was last logged, and how many have been suppressed since.

@@ -58,6 +58,18 @@ fn non_loopback_addresses_require_a_password() {
     assert_eq!(ask(&address, "AUTH secret"), "+OK");
 }
 
+#[test]
+fn a_client_without_the_password_cannot_forge_lines_of_the_log() {
+    let scene = Scene::new(1);
+    scene.write("password", "secret\n");
+    let (tool, address) = serve(&scene, "--password-file password");
+    let answer = ask(&address, "*1\r\n$11\r\n\u{1b}[2J\nforged");
+    assert!(answer.starts_with("-NOAUTH"), "{answer}");
+    tool.tells("NOAUTH");
+    let log = tool.stderr();
+    assert!(log.contains(r"refused \u{1b}[2J\nFORGED: "), "{log:?}");
+}
+
 /// A node hangs with an unread `SET`, the client gets a no-quorum error, the server exits, and the
 /// node resumes. The bug: the log said only "stopped", and the orphaned lock stayed for an hour.
 #[test]
