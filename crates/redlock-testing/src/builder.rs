@@ -32,7 +32,7 @@ const SHM_DIRECTORY: &str = "/dev/shm";
 const SPACE_PER_NODE: u64 = 160 * 1024 * 1024;
 
 /// The options of a [`LocalCluster`]. Created by [`LocalCluster::builder`].
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "nothing runs before start()"]
 pub struct LocalClusterBuilder {
     nodes: usize,
@@ -48,6 +48,20 @@ pub struct LocalClusterBuilder {
     /// Whether each server has a clock of its own, instead of the machine's.
     have_clocks: bool,
     mode: Option<ClusterMode>,
+}
+
+/// Omits the directives, which may contain passwords.
+impl fmt::Debug for LocalClusterBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalClusterBuilder")
+            .field("nodes", &self.nodes)
+            .field("ports", &self.ports)
+            .field("durability", &self.durability)
+            .field("server", &self.server)
+            .field("tls", &self.tls)
+            .field("mode", &self.mode)
+            .finish_non_exhaustive()
+    }
 }
 
 impl LocalClusterBuilder {

@@ -83,7 +83,6 @@ impl fmt::Display for NodeState {
 }
 
 /// The settings that all servers of a cluster share.
-#[derive(Debug)]
 pub(super) struct ServerSettings {
     pub(super) binary: PathBuf,
     /// Whether each server has a TLS port. If so, it also has a plain port for
@@ -99,6 +98,16 @@ pub(super) struct ServerSettings {
     /// The preloaded library that gives each server its own clock; `None` if the servers use the
     /// machine's clock.
     pub(super) clock_library: Option<PathBuf>,
+}
+
+/// Omits the password, and the directives, which may contain passwords too.
+impl fmt::Debug for ServerSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServerSettings")
+            .field("binary", &self.binary)
+            .field("has_tls", &self.has_tls)
+            .finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]

@@ -9,7 +9,9 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use redlock_testing::support::eventually_blocking as eventually;
-use redlock_testing::{ClusterError, Data, Durability, LocalCluster, NodeState, Reply};
+use redlock_testing::{
+    ClusterError, Data, Durability, Linked, LocalCluster, NodeState, RemoteNodes, Reply,
+};
 use rustix::process::{Pid, test_kill_process};
 
 /// Environment variable of the process that will be killed.
@@ -260,4 +262,15 @@ fn is_zombie(pid: Pid) -> bool {
     status
         .lines()
         .any(|line| line.starts_with("State:") && line.contains('Z'))
+}
+
+#[test]
+fn debug_output_has_no_password() {
+    let builder = LocalCluster::builder().nodes(1);
+    let builder = builder.directive("requirepass", "hunter2");
+    let cluster = builder.clone().start().unwrap();
+    let url = cluster.url(0).replace("//", "//:hunter2@");
+    let linked = Linked::new(RemoteNodes::new([url]).unwrap(), 1).unwrap();
+    let shown = format!("{builder:?}\n{cluster:?}\n{linked:?}");
+    assert!(!shown.contains("hunter2"), "{shown}");
 }

@@ -47,11 +47,20 @@ pub const MAX_CLIENTS: usize = 64;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
 pub struct Linked<N> {
     nodes: N,
     proxies: Proxies,
     urls: Vec<Vec<String>>,
+}
+
+/// Omits the URLs, which may contain passwords.
+impl<N: fmt::Debug> fmt::Debug for Linked<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Linked")
+            .field("nodes", &self.nodes)
+            .field("proxies", &self.proxies)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The clients whose links are affected: all clients, or one.
