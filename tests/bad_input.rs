@@ -386,9 +386,14 @@ const LINES: &[Row] = &[
     ),
     // Missing files that the settings name.
     (
-        "password_file = \"nowhere\"",
+        "password_file = \"no/where\"",
         "File password_file",
-        "r.toml:2:17 … cannot read nowhere: No such file",
+        "r.toml:2:17 … cannot read no/where: No such file",
+    ),
+    (
+        "password_file = \"hunter2\"",
+        "File password_file",
+        "cannot read ***: No such file",
     ),
     (
         "password_file = \".\"",
@@ -480,7 +485,7 @@ const NODES: &[Row] = &[
     (
         "\"redis://a\", \"http://b\"",
         "NodeUrl nodes",
-        "URL number 2 (http://b): scheme \"http\" is not supported",
+        "URL number 2: scheme \"http\" is not supported",
     ),
     (
         "\"redis+unix://a\"",
@@ -694,9 +699,9 @@ const NODES: &[Row] = &[
         "the user is given both in the URL and",
     ),
     (
-        "{ url = \"redis://a\", password_file = \"nowhere\" }",
+        "{ url = \"redis://a\", password_file = \"no/where\" }",
         "File nodes.password_file",
-        "cannot read … nowhere",
+        "cannot read … no/where",
     ),
     (
         "{ url = \"redis://a\", password = \"x\", password_env = \"PATH\" }",

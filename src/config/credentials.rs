@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 
 use super::nodes::common_setting_name;
+use super::redact::redact_rejected;
 #[cfg(feature = "config")]
 use super::secret_files::ReloadableFile;
 use crate::error::SettingsError;
@@ -74,7 +75,7 @@ impl Credentials {
                 } else {
                     common_setting_name(user)
                 },
-                value: name.clone(),
+                value: redact_rejected(name),
                 expected: "given together with a password",
             });
         }

@@ -29,9 +29,10 @@ use super::sources::parse_embedded;
 /// ```
 impl<'de> Deserialize<'de> for RedlockBuilder {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // With `deserialize_map`, the format itself would reject a URL, and repeat its password.
+        let table = deserializer.deserialize_any(TableVisitor(""))?;
         // Convert the table to TOML text, so that the parser for settings files can be reused.
-        let text = deserializer.deserialize_map(TableVisitor(""))?.to_string();
-        let builder = parse_embedded(&text);
+        let builder = parse_embedded(&table.to_string());
         if builder.errors.is_empty() {
             return Ok(builder);
         }

@@ -99,18 +99,13 @@ impl NodeUrl {
             return Err(url_error(&scheme, url, NOT_ENCODED_PROBLEM));
         }
         match scheme.strip_suffix(SENTINEL_SUFFIX) {
-            // The hosts are not shown, because they may be part of a password with an unexpected
-            // `/` in it.
             Some(plain) => Self::parse_sentinel(plain, rest)
-                .map_err(|problem| url_error(&scheme, format!("{url} ({scheme}://)"), problem)),
+                .map_err(|problem| url_error(&scheme, url, problem)),
             None if text.starts_with('/') => Err(url_error("unix", url, "unix:// is missing")),
             // Report a missing scheme here. The URL parser would take `localhost` in
             // `localhost:6379` for the scheme.
             None if scheme.is_empty() => Err(url_error(&scheme, url, "redis:// is missing")),
-            None => Self::parse_direct(text).map_err(|problem| {
-                let address = redacted_address(text).unwrap_or_default();
-                url_error(&scheme, url + &address, &problem)
-            }),
+            None => Self::parse_direct(text).map_err(|problem| url_error(&scheme, url, &problem)),
         }
     }
 
@@ -383,26 +378,6 @@ fn url_error(scheme: &str, url: String, problem: &str) -> SettingsError {
         problem: problem.to_owned(),
         expected,
     }
-}
-
-/// Formats a URL's scheme, host and port for error messages, and omits the parts that may contain a
-/// password.
-///
-/// Returns `None` if the URL cannot be parsed, or if anything follows the address. In the second
-/// case, the parser may have taken part of the password for the address. That happens when the
-/// password has an unescaped `/`, `?` or `#`.
-fn redacted_address(url: &str) -> Option<String> {
-    let url = Url::parse(url).ok()?;
-    let ends_with_address =
-        matches!(url.path(), "" | "/") && url.query().or(url.fragment()).is_none();
-    let host = url
-        .host_str()
-        .filter(|host| ends_with_address && !host.is_empty())?;
-    let port = url
-        .port()
-        .map(|port| format!(":{port}"))
-        .unwrap_or_default();
-    Some(format!(" ({}://{host}{port})", url.scheme()))
 }
 
 /// Explains why a URL could not be parsed. The result never quotes `text`, which may contain a

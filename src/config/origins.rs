@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::redact::mask_urls_in_error;
 use crate::error::{SettingOrigin, SettingsError};
 
 /// Where each explicitly set value came from (file, variable, flag or code). Each entry also names
@@ -130,10 +129,8 @@ impl ErrorCollector<'_> {
         })
     }
 
-    /// Returns the errors in file order, with quoted URLs masked. Errors without a line number come
-    /// last.
+    /// Returns the errors in file order. Errors without a line number come last.
     pub(super) fn into_sorted(mut self) -> Vec<SettingsError> {
-        self.errors.iter_mut().for_each(mask_urls_in_error);
         self.errors.sort_by_key(|error| {
             let Some(SettingOrigin::File { line, column, .. }) = error.origin() else {
                 return (usize::MAX, 0);

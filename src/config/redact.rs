@@ -1,42 +1,93 @@
-//! Masking of a node's URL that was given in the wrong place, such as a file name or the value of
-//! another setting. Such a URL may contain a password.
+//! Redaction of the user's text in messages, because a secret may be given in the wrong place.
+//!
+//! An error calls [`redact_rejected`] or [`redact_secret_path`] where it is built. A later pass could
+//! not tell the user's text from our own. Neither function knows how passwords are written, so both
+//! also hide a password in another client's notation.
 
-use crate::error::{SettingOrigin, SettingsError};
+use std::fmt;
+use std::path::Path;
 
-/// Masks every URL that the error quotes. The quoted text may be truncated, so it is not possible
-/// to tell whether the URL has a password.
-pub(super) fn mask_urls_in_error(error: &mut SettingsError) {
-    if let SettingsError::At { origin, mistake } = error {
-        if let SettingOrigin::Flag { flag } = origin {
-            *flag = mask_url(flag).into();
-        }
-        mask_urls_in_error(mistake);
-    } else if let SettingsError::OutOfRange { value: text, .. }
-    | SettingsError::Malformed { value: text, .. }
-    | SettingsError::File { path: text, .. }
-    | SettingsError::Unknown { name: text, .. } = error
-    {
-        *text = mask_url(text);
-    }
-}
+const HIDDEN: &str = "***";
 
-/// Masks a valid value for display, if it is a URL with credentials.
-pub(super) fn mask_url_with_password(text: &str) -> String {
-    let (_, rest) = split_after_scheme(text).unwrap_or_default();
-    if rest.contains('@') || rest.contains("pass=") {
-        mask_url(text)
-    } else {
-        text.to_owned()
-    }
-}
+/// The maximum number of characters of an invalid value that an error message quotes.
+pub(super) const QUOTED_CHARS_MAX: usize = 64;
 
-/// Replaces everything after the scheme of the first URL, except for a closing quote.
-fn mask_url(text: &str) -> String {
-    let Some((scheme, _)) = split_after_scheme(text) else {
+/// The length up to which a rejected text is repeated whole. Most typos are this short, such as
+/// `0,01` or `localhost:99999`, and few texts that contain a generated password are.
+const WHOLE_CHARS_MAX: usize = 16;
+
+/// The endings of the files that settings name. Their paths often contain spaces or punctuation.
+const FILE_ENDINGS: [&str; 4] = [".toml", ".pem", ".crt", ".key"];
+
+/// Returns what an error may repeat of a rejected text: all of it if it is short or names a file,
+/// and has no sign of a login. Of any other text, only the first word remains.
+pub fn redact_rejected(text: &str) -> String {
+    let is_short = text.chars().count() <= WHOLE_CHARS_MAX;
+    let is_file = FILE_ENDINGS.iter().any(|ending| text.ends_with(ending));
+    let may_have_login = text.contains(['@', '=']) || text.contains("://");
+    if (is_short || is_file) && !may_have_login {
         return text.to_owned();
-    };
-    let quote = if scheme.starts_with('"') { "\"" } else { "" };
-    format!("{scheme}***{quote}")
+    }
+    match end_of_first_word(text) {
+        None => text.to_owned(),
+        Some((at, ':' | '=' | ' ')) => format!("{}{HIDDEN}", &text[..=at]),
+        // The word does not end like a label, so it may be the password, as in `secret@host`.
+        Some(_) => HIDDEN.to_owned(),
+    }
+}
+
+/// Returns what an error may repeat of the path of a password or key file: all of it or nothing,
+/// because the user may have given the file's content instead. A relative path begins at `base`.
+pub fn redact_secret_path(base: &Path, path: &Path) -> String {
+    let text = path.to_string_lossy();
+    // The root, a drive and `..` always exist, so only a name shows that the text is a path.
+    let named = path.ancestors().filter(|part| part.file_name().is_some());
+    let first_name = named.last();
+    if first_name.is_some_and(|name| base.join(name).exists()) || looks_like_path(&text) {
+        text.into_owned()
+    } else {
+        HIDDEN.to_owned()
+    }
+}
+
+/// Whether `text` is one word with a slash or a dot. Base64 has slashes too, but it also has capitals
+/// within its words.
+fn looks_like_path(text: &str) -> bool {
+    let mut pairs = text.as_bytes().windows(2);
+    let has_inner_capital =
+        pairs.any(|pair| pair[0].is_ascii_alphanumeric() && pair[1].is_ascii_uppercase());
+    text.contains(['/', '\\', '.']) && !has_inner_capital && end_of_first_word(text).is_none()
+}
+
+/// Returns the offset and value of the first character that belongs to no plain name or path.
+fn end_of_first_word(text: &str) -> Option<(usize, char)> {
+    let has_drive = text.get(1..3) == Some(r":\");
+    text.char_indices().find(|&(at, character)| {
+        let is_plain = character.is_alphanumeric() || r"-_./\~".contains(character);
+        !(is_plain || has_drive && at == 1)
+    })
+}
+
+/// A rejected string value, whose `Debug` output is redacted, shortened and quoted.
+pub(super) struct Rejected<'a>(pub(super) &'a str);
+
+impl fmt::Debug for Rejected<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let redacted = redact_rejected(self.0);
+        let shortened: String = redacted.chars().take(QUOTED_CHARS_MAX).collect();
+        write!(f, "{shortened:?}")
+    }
+}
+
+/// Masks an accepted value for display, if it is a URL with credentials. Any other value stays
+/// unchanged, because programs read the effective settings.
+pub(super) fn mask_url_with_password(text: &str) -> String {
+    match split_after_scheme(text) {
+        Some((scheme, rest)) if rest.contains('@') || rest.contains("pass=") => {
+            format!("{scheme}{HIDDEN}")
+        }
+        Some(_) | None => text.to_owned(),
+    }
 }
 
 /// Splits `text` after the first `://`, or after the `unix:/` of a socket's short URL.
@@ -50,3 +101,6 @@ fn split_after_scheme(text: &str) -> Option<(&str, &str)> {
         is_socket.then(|| text.split_at(at + ":/".len()))
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,7 +13,9 @@ use tokio_rustls::rustls::{ClientConfig, Error as TlsError, RootCertStore};
 
 use super::Location;
 use super::nodes::{TlsOptions, common_setting_name};
+use super::redact::Rejected;
 use super::secret_files::ReloadableFile;
+use super::setting_path::SettingPath;
 use crate::error::SettingsError;
 use crate::types::sync::Mutex;
 use any_certificate::AnyCertificate;
@@ -94,7 +96,7 @@ impl TlsClientCache {
             own_or_common("nodes.tls_cert_file", &own.cert_file, &common.cert_file),
             own_or_common("nodes.tls_key_file", &own.key_file, &common.key_file),
         ];
-        let paths = files.map(|file| file.map(|(_, path)| path.clone()));
+        let paths = files.map(|file| file.map(|(_, path)| path.resolved()));
         let key = (paths, skips_verification);
         if let Some((_, files)) = self.known.iter().find(|(known, _)| *known == key) {
             return Ok(Arc::clone(files));
@@ -124,8 +126,9 @@ impl TlsClientCache {
         let mut opened = [None, None, None];
         for (opened, file) in opened.iter_mut().zip(files) {
             if let Some((setting, path)) = file {
-                let shown = path.display().to_string();
-                *opened = Some(ReloadableFile::open(setting, shown, path, PEM_BYTES_MAX)?);
+                let shown = path.redacted_with_base(setting);
+                let path = path.resolved();
+                *opened = Some(ReloadableFile::open(setting, shown, &path, PEM_BYTES_MAX)?);
             }
         }
         let files = TlsFiles {
@@ -290,12 +293,12 @@ fn own_or_common<'a, T>(
 
 /// Builds the error for a certificate without its key, or a key without its certificate.
 fn incomplete_pair_error(
-    (setting, path): (&'static str, &PathBuf),
+    (setting, path): (&'static str, &SettingPath),
     expected: &'static str,
 ) -> SettingsError {
     SettingsError::Malformed {
         setting,
-        value: path.display().to_string(),
+        value: path.redacted_with_base(setting),
         expected,
     }
 }
@@ -306,7 +309,7 @@ fn parse_server_name(
 ) -> Result<ServerName<'static>, SettingsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| SettingsError::Malformed {
         setting,
-        value: format!("{name:?}"),
+        value: format!("{:?}", Rejected(name)),
         expected: "a valid host name or IP address",
     })
 }

@@ -4,6 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 
 /// An invalid setting, name or URL. The error is always on the caller's side; no request was sent.
+///
+/// Rejected text may be a secret in the wrong place, so the fields `value`, `name` and `path` are
+/// for display only. They are *redacted*: `***` replaces all but the first word of a text that is
+/// long or may contain a login, unless it is a plain name or path.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingsError {
@@ -29,8 +33,8 @@ pub enum SettingsError {
     /// A URL that cannot be used. The error never contains the password.
     #[error("nodes: {url}: {problem}; expected {expected}")]
     NodeUrl {
-        /// The URL's position in the list, from 1, and its address if that is known; never its
-        /// credentials.
+        /// The URL's position in the list, from 1, and its address if the URL could be parsed; never
+        /// its credentials.
         url: String,
         /// A description of what is wrong with the URL.
         problem: String,
@@ -53,7 +57,7 @@ pub enum SettingsError {
     OutOfRange {
         /// Name of the setting.
         setting: &'static str,
-        /// The value as given.
+        /// The value, redacted.
         value: String,
         /// The values that are allowed.
         bound: String,
@@ -63,7 +67,7 @@ pub enum SettingsError {
     Malformed {
         /// Name of the setting.
         setting: &'static str,
-        /// The value as given; `***` for a secret.
+        /// The value, redacted; `***` for a secret.
         value: String,
         /// The values that are allowed.
         expected: &'static str,
@@ -71,7 +75,7 @@ pub enum SettingsError {
     /// No setting has this name.
     #[error("{name}: no such setting{}", format_suggestion(nearest.as_deref()))]
     Unknown {
-        /// The name as given.
+        /// The name, redacted.
         name: String,
         /// The setting that was probably meant.
         nearest: Option<String>,
@@ -89,7 +93,8 @@ pub enum SettingsError {
     File {
         /// Name of the setting; `file` for the settings file.
         setting: &'static str,
-        /// The path as given.
+        /// The path, redacted. That of a missing password or key file is `***` if it may be the
+        /// secret itself.
         path: String,
         /// The operating system's error, or the limit that the file violates.
         problem: String,

@@ -87,7 +87,7 @@ enum Command {
 fn main() -> ExitCode {
     let cli = match parse_command_line() {
         Ok(cli) => cli,
-        Err(error) => return usage_errors::report_clap_error(&error),
+        Err(error) => return usage_errors::report_clap_error(error),
     };
     let report = if matches!(cli.command, Command::Elect(_) | Command::Serve(_)) {
         cli.report.start_service()

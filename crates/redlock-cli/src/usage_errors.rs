@@ -6,29 +6,24 @@ use std::iter;
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use clap::error::ErrorKind;
-use redlock_console::{Exit, mask_passwords, quote, stderr};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use redlock_console::{Exit, quote, stderr};
+use redlock_quorum::redact_rejected;
 
 use crate::Cli;
 
 /// Prints clap's message and returns the exit code: 0 for help and version, and 64 for a usage
 /// error (where clap itself would use 2).
-pub(crate) fn report_clap_error(error: &clap::Error) -> ExitCode {
+pub(crate) fn report_clap_error(mut error: clap::Error) -> ExitCode {
     let exit = if error.use_stderr() {
         Exit::USAGE
     } else {
         Exit::SUCCESS
     };
-    let arguments: Vec<OsString> = env::args_os().skip(1).collect();
-    match masked_error_message(error, &arguments) {
-        Some(text) => {
-            stderr::say(text.into_bytes());
-            stderr::flush();
-        }
-        // If stderr or stdout is closed, the message is lost.
-        None => drop(error.print()),
-    }
-    if let Some(meant) = suggest_missing_dashes(error, arguments) {
+    redact_rejected_argument(&mut error);
+    // If stderr or stdout is closed, the message is lost.
+    drop(error.print());
+    if let Some(meant) = suggest_missing_dashes(&error, env::args_os().skip(1)) {
         stderr::say(
             format!("\nredlock: the command must follow `--`; did you mean\n  redlock {meant}\n")
                 .into_bytes(),
@@ -38,27 +33,35 @@ pub(crate) fn report_clap_error(error: &clap::Error) -> ExitCode {
     exit.into()
 }
 
-/// Returns clap's message with passwords masked, because it quotes the invalid argument. `None` if
-/// the message contains no password.
-fn masked_error_message(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
-    let text = error.to_string();
-    let arguments = arguments.iter().map(|argument| argument.to_string_lossy());
-    let masked = arguments.fold(text.clone(), |text, argument| {
-        // For `--option=value`, the message may quote only the value.
-        let value = argument.split_once('=').map_or("", |(_, value)| value);
-        let parts = [&*argument, value]
-            .into_iter()
-            .filter(|part| mask_passwords(part) != **part);
-        parts.fold(text, |text, part| text.replace(part, &mask_passwords(part)))
-    });
-    (masked != text).then_some(masked)
+/// Redacts the argument that clap's message quotes.
+fn redact_rejected_argument(error: &mut clap::Error) {
+    // For the other kinds of error, `InvalidArg` is the name of one of our options.
+    let context = if error.kind() == ErrorKind::UnknownArgument {
+        ContextKind::InvalidArg
+    } else if error.kind() == ErrorKind::InvalidSubcommand {
+        ContextKind::InvalidSubcommand
+    } else {
+        ContextKind::InvalidValue
+    };
+    let Some(ContextValue::String(argument)) = error.get(context) else {
+        return;
+    };
+    let redacted = redact_rejected(argument);
+    if redacted != *argument {
+        error.insert(context, ContextValue::String(redacted));
+        // The tips repeat the argument.
+        error.insert(ContextKind::Suggested, ContextValue::None);
+    }
 }
 
 /// Suggests a corrected command line for `run KEY COMMAND` without `--`. The first word after the
-/// options is taken as the key, and the second as the command.
-fn suggest_missing_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Option<String> {
+/// options is taken as the key, and the second as the command. The command is not repeated, because
+/// any of its arguments may be a password.
+fn suggest_missing_dashes(
+    error: &clap::Error,
+    arguments: impl Iterator<Item = OsString>,
+) -> Option<String> {
     let words: Vec<String> = arguments
-        .into_iter()
         .map(OsString::into_string)
         .collect::<Result<_, _>>()
         .ok()?;
@@ -80,21 +83,13 @@ fn suggest_missing_dashes(error: &clap::Error, arguments: Vec<OsString>) -> Opti
     };
     let (before, command) = words.split_at((run + 2..words.len()).find(meant)?);
     // `consul lock` and similar tools take the command as one shell string.
-    let shell = match command {
-        [line] if line.contains(' ') => "sh -c ",
-        _ => "",
+    let command = match command {
+        [line] if line.contains(' ') => "sh -c 'COMMAND'",
+        _ => "COMMAND",
     };
-    Some(format!(
-        "{} -- {shell}{}",
-        quote_words(before),
-        quote_words(command)
-    ))
-}
-
-fn quote_words(words: &[String]) -> String {
-    words
+    let before: Vec<_> = before
         .iter()
-        .map(|word| quote(&mask_passwords(word)))
-        .collect::<Vec<_>>()
-        .join(" ")
+        .map(|word| quote(&redact_rejected(word)))
+        .collect();
+    Some(format!("{} -- {command}", before.join(" ")))
 }

@@ -8,11 +8,10 @@ use std::path::Path;
 use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use redlock_quorum::{LockError, Loss, NodeFailure, SettingsError, Votes};
+use redlock_quorum::{LockError, Loss, NodeFailure, SettingsError, Votes, redact_rejected};
 
 use crate::exit::Exit;
 use crate::output::{Medium, setting, short};
-use crate::shell_quote::quote;
 
 const NO_NODES: &str = "no nodes given: repeat --node URL for each master, set REDLOCK_NODES to a comma-separated \
                         list of URLs, or name a settings file with --config";
@@ -118,7 +117,8 @@ pub enum Failure {
     },
     /// The command could not be started.
     #[error(
-        "cannot run {program:?}: {source}{}{}",
+        "cannot run {:?}: {source}{}{}",
+        redact_rejected(&program.to_string_lossy()),
         not_found_hint(program, source),
         resource_limit_hint(source)
     )]
@@ -338,12 +338,8 @@ fn not_found_hint(program: &OsStr, error: &io::Error) -> String {
         return format!("; it is not in PATH. To run the file in this directory, write `./{name}`");
     }
     let Ok(script) = File::open(program) else {
-        let text = program.to_string_lossy();
-        return if text.contains(' ') {
-            format!(
-                "; to run a whole command line, pass it to a shell: `sh -c {}`",
-                quote(&text)
-            )
+        return if program.as_encoded_bytes().contains(&b' ') {
+            "; to run a whole command line, pass it to a shell: `sh -c 'COMMAND'`".to_owned()
         } else {
             String::new()
         };

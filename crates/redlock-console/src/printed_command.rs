@@ -9,7 +9,7 @@ use std::path::{self, Path};
 
 use redlock_quorum::{Setting, SettingOrigin, Settings};
 
-use crate::redact::{HIDDEN, mask_passwords};
+use crate::redact::HIDDEN;
 use crate::settings::{FILE_VARIABLE, NodeArgs};
 use crate::shell_quote::quote;
 
@@ -114,10 +114,12 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
     // The library masks more than passwords: also the name of a password's file or variable, and
     // it shows a login in each URL even if that comes from other settings.
     match given {
-        Some(text) if mask_passwords(&text) != text => Some(shown),
         Some(file) if name.ends_with("_file") => Some(absolute(Path::new(&file))),
         Some(variable) if name.ends_with("_env") => Some(variable),
-        Some(urls) if name.ends_with("nodes") => Some(urls.lines().collect::<Vec<_>>().join(",")),
+        // A valid URL can have a password only before an `@`, or among its parameters.
+        Some(urls) if name.ends_with("nodes") && !urls.contains(['@', '?']) => {
+            Some(urls.lines().collect::<Vec<_>>().join(","))
+        }
         Some(_) | None => Some(shown),
     }
 }

@@ -1,9 +1,10 @@
 //! TLS for client connections.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
+use redlock_quorum::{redact_rejected, redact_secret_path};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
@@ -24,13 +25,17 @@ impl Tls {
     ///
     /// A file cannot be read or has invalid contents, or the key does not match the certificate.
     pub fn from_files(certificates: &Path, key: &Path) -> io::Result<Self> {
-        let file_error =
-            |file: &Path, error: String| io::Error::other(format!("{}: {error}", file.display()));
+        let chain_error = |error: String| {
+            let path = redact_rejected(&certificates.to_string_lossy());
+            io::Error::other(format!("{path}: {error}"))
+        };
         let chain = CertificateDer::pem_file_iter(certificates)
             .and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let chain = chain.map_err(|error| file_error(certificates, error.to_string()))?;
-        let secret = PrivateKeyDer::from_pem_file(key)
-            .map_err(|error| file_error(key, error.to_string()))?;
+        let chain = chain.map_err(|error| chain_error(error.to_string()))?;
+        let secret = read_private_key(key).map_err(|error| {
+            let path = redact_secret_path(Path::new(""), key);
+            io::Error::other(format!("{path}: {error}"))
+        })?;
         #[allow(
             deprecated,
             reason = "ring lacks post-quantum algorithms, but needs only a C compiler to build"
@@ -38,11 +43,17 @@ impl Tls {
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|config| config.with_no_client_auth().with_single_cert(chain, secret))
-            .map_err(|error| file_error(certificates, error.to_string()))?;
+            .map_err(|error| chain_error(error.to_string()))?;
         Ok(Self(TlsAcceptor::from(Arc::new(config))))
     }
 
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.0.accept(stream).await
     }
+}
+
+/// Reads a private key. The parser's error is dropped, because it may quote a line of the file.
+fn read_private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(&fs::read(path)?)
+        .map_err(|_| io::Error::other("it contains no PEM private key"))
 }

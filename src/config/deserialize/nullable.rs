@@ -6,10 +6,11 @@ use std::fmt;
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, SeqAccess,
-    Visitor,
+    Unexpected, Visitor,
 };
 use toml::{Table, Value};
 
+use crate::config::redact::redact_rejected;
 use crate::config::sources::is_known_key;
 
 /// Reads a map without its settings that are `null`, at any depth. Holds the map's name and a dot, or
@@ -27,12 +28,22 @@ impl<'de> Visitor<'de> for TableVisitor<'_> {
         Ok(Table::new())
     }
 
+    fn visit_none<E: Error>(self) -> Result<Table, E> {
+        self.visit_unit()
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Table, E> {
+        let text = redact_rejected(text);
+        Err(Error::invalid_type(Unexpected::Str(&text), &self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Table, A::Error> {
         let mut table = Table::new();
         let mut names = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
             // In YAML, a forgotten dash would otherwise merge two nodes.
             if !names.insert(name.clone()) {
+                let name = redact_rejected(&name);
                 return Err(Error::custom(format!("duplicate key: `{name}`")));
             }
             let path = format!("{}{name}", self.0);
@@ -40,19 +51,11 @@ impl<'de> Visitor<'de> for TableVisitor<'_> {
                 table.insert(name, value);
             } else if !is_known_key(&path) {
                 // With any value, the parser of the settings refuses the key.
-                table.insert(without_joined_value(name), "".into());
+                table.insert(name, "".into());
             }
         }
         Ok(table)
     }
-}
-
-/// Hides the value in a key such as `password:secret`, which YAML reads if a space is missing.
-fn without_joined_value(mut key: String) -> String {
-    if let Some(separator) = key.find([':', '=', ' ']) {
-        key.replace_range(separator + 1.., "…");
-    }
-    key
 }
 
 /// Reads the value of the key with this full name, or `None` for `null`.

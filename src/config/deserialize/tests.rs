@@ -57,8 +57,8 @@ fn an_unknown_key_is_refused_even_if_it_is_null() {
             r#"{"nodes": [{"url": "redis://a", "ttl": null}]}"#,
             "nodes.ttl",
         ),
-        (r#"{"quorum:4": null}"#, "quorum:…"),
-        (r#"{"password:secret": null}"#, "password:…"),
+        (r#"{"quorum:4": null}"#, "quorum:4"),
+        (r#"{"password:a-secret": null}"#, "password:***"),
     ] {
         let error = serde_json::from_str::<RedlockBuilder>(text).unwrap_err();
         let expected = format!("{name}: no such setting");

@@ -196,5 +196,5 @@ fn short_socket_url_in_another_setting_is_masked() {
     let builder = crate::Redlock::builder().nodes(["redis://a"]);
     let builder = builder.flag("--ttl", "ttl", "unix:/a?pass=hunter2");
     let error = builder.settings_or_first_error().unwrap_err().to_string();
-    assert!(error.contains("unix:/***"), "{error}");
+    assert!(error.contains("unix:***"), "{error}");
 }

@@ -31,9 +31,9 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
             Some(path)
         });
     let options = TlsOptions {
-        ca_file: ca,
-        cert_file: cert,
-        key_file: key,
+        ca_file: ca.map(SettingPath::new),
+        cert_file: cert.map(SettingPath::new),
+        key_file: key.map(SettingPath::new),
         ..TlsOptions::default()
     };
     let refused = TlsClientCache::default().shared_files(&options, &TlsOptions::default());

@@ -41,6 +41,7 @@ mod man;
 mod members;
 mod migrating;
 mod misleading_incidents;
+mod misplaced_secrets;
 mod monitor;
 #[path = "../../../../tests/support/named_block.rs"]
 mod named_block;

@@ -104,7 +104,7 @@ fn start_failures_and_kills_of_the_command_are_explained() {
     for (command, code, text) in [
         ("./job.sh", 127, "…Windows line endings…"),
         ("job.sh", 127, "…not in PATH…./job.sh…"),
-        ("'echo hi'", 127, "…sh -c 'echo hi'…"),
+        ("'echo hi'", 127, "…sh -c 'COMMAND'…"),
         ("sh -c 'kill -KILL $$'", 137, "…out-of-memory killer…"),
     ] {
         scene.run(&format!("run k -- {command}")).tells(code, text);

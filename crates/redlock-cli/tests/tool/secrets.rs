@@ -214,16 +214,16 @@ fn secrets_in_an_invalid_command_line_are_masked() {
     let directory = tempfile::tempdir().unwrap();
     let urls = "redis://h,redis://u:in-the-url@plain@h";
     for (arguments, part) in [
-        ("doctor redis://:in-the-url%40plain@h", "redis://***@h"),
+        ("doctor redis://:in-the-url%40plain@h", "'redis:***'"),
         (&format!("doctor --wait={urls}"), "--wait"),
         ("doctor --set password:in-a-flag", "password:***"),
         (
             "run --node redis://u:in-the-url@plain@h key ls",
-            "run --node 'redis://***@h' key -- ls",
+            "run --node 'redis:***' key -- COMMAND",
         ),
         (
             "run --set=password=in-a-flag key ls",
-            "run '--set=password=***' key -- ls",
+            "run '--set=***' key -- COMMAND",
         ),
     ] {
         let text = run(directory.path(), "", "", arguments, 64);

@@ -84,14 +84,14 @@ fn invalid_settings_exit_with_78_and_show_no_password() {
 #[test]
 fn a_missing_double_dash_gets_a_corrected_command_line_as_a_hint() {
     for (arguments, meant) in [
-        ("run key ls -l", "run key -- ls -l"),
-        ("run key 'echo hi'", "run key -- sh -c 'echo hi'"),
+        ("run key ls -l", "run key -- COMMAND"),
+        ("run key 'echo hi'", "run key -- sh -c 'COMMAND'"),
         (
             "run --ttl 5s key sh -c 'echo $HOME'",
-            "run --ttl 5s key -- sh -c 'echo $HOME'",
+            "run --ttl 5s key -- COMMAND",
         ),
-        ("run ls ls", "run ls -- ls"),
-        ("-q run key backup", "-q run key -- backup"),
+        ("run ls ls", "run ls -- COMMAND"),
+        ("-q run key backup", "-q run key -- COMMAND"),
     ] {
         run(arguments, "").tells(64, &format!("…redlock {meant}\n"));
     }

@@ -21,8 +21,18 @@ pub(super) fn check_writable_toml(path: &Path) -> Result<(), Failure> {
 
 pub(super) fn read(path: &Path) -> Result<DocumentMut, Failure> {
     fs::read_to_string(path)
-        .and_then(|text| text.parse().map_err(io::Error::other))
+        .and_then(|text| parse(&text))
         .map_err(Failure::refused("read the settings file"))
+}
+
+/// Parses a settings file. An error names its line, but does not quote it as the parser would,
+/// because the line may contain a password.
+fn parse(text: &str) -> io::Result<DocumentMut> {
+    text.parse().map_err(|error: TomlError| {
+        let before = error.span().and_then(|span| text.get(..span.start));
+        let line = before.unwrap_or_default().matches('\n').count() + 1;
+        io::Error::other(format!("line {line}: not TOML: {}", error.message()))
+    })
 }
 
 pub(super) fn write_proposals(path: &Path, proposals: &[Proposal]) -> Result<(), Failure> {
@@ -52,8 +62,7 @@ fn read_and_edit(path: &Path, proposals: &[Proposal]) -> Result<String, Failure>
             .iter()
             .map(|proposal| (proposal.setting, proposal.proposed_value())),
     );
-    text.map_err(io::Error::other)
-        .map_err(Failure::refused("change the settings file"))
+    text.map_err(Failure::refused("change the settings file"))
 }
 
 /// The byte order mark that some editors write. The TOML parser drops it, so it has to be restored
@@ -63,8 +72,8 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 fn apply_to_toml<'a>(
     text: &str,
     values: impl Iterator<Item = (&'a str, Value)>,
-) -> Result<String, TomlError> {
-    let mut document: DocumentMut = text.parse()?;
+) -> io::Result<String> {
+    let mut document = parse(text)?;
     for (setting, new) in values {
         let mut new = match new {
             Value::Time(_) => value(new.to_string()),

@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::Range as Bytes;
 use std::rc::Rc;
 
+use redlock_quorum::redact_rejected;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
@@ -275,6 +276,7 @@ impl<'a, 'v> TableReader<'a, 'v> {
         for (name, position, _) in &self.unread {
             let unknown = || {
                 let meant = spelling_suggestion(name, self.known.iter().copied());
+                let name = redact_rejected(name);
                 Some(format!("{}{name}: no such field{meant}", self.prefix))
             };
             let text = if self.known.contains(name) {
@@ -295,7 +297,7 @@ fn as_spanned_table<'v>(item: &'v Spanned<DeValue<'v>>) -> Option<(Bytes<usize>,
 /// Formats a TOML value for an error message.
 pub(super) fn format_value(value: &DeValue<'_>) -> String {
     match value {
-        DeValue::String(text) => format!("{text:?}"),
+        DeValue::String(text) => format!("{:?}", redact_rejected(text)),
         DeValue::Integer(number) => number.as_str().to_owned(),
         DeValue::Float(number) => number.as_str().to_owned(),
         DeValue::Boolean(is) => is.to_string(),

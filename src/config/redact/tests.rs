@@ -1,0 +1,45 @@
+use super::*;
+
+#[test]
+fn typos_and_paths_stay_whole_and_other_text_keeps_its_first_word() {
+    for whole in [
+        "",
+        "0,01",
+        "redis.local:6379",
+        "dangerous_no_restart_gard",
+        "/etc/redlock/größe.tom",
+        r"C:\redlock\settings.tom",
+        "/srv/my app (1)/redlock.toml",
+    ] {
+        assert_eq!(redact_rejected(whole), whole);
+    }
+    for (text, expected) in [
+        ("redis.local:63790", "redis.local:***"),
+        ("redis://:p@a", "redis:***"),
+        ("https://a/b.toml", "https:***"),
+        ("password=p", "password=***"),
+        ("mysql -pWintry-Falcon7", "mysql ***"),
+        ("secret@host", "***"),
+        ("host,password=a.key", "***"),
+    ] {
+        assert_eq!(redact_rejected(text), expected);
+    }
+}
+
+#[test]
+fn the_path_of_a_secret_is_shown_only_if_it_cannot_be_the_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    let base = directory.path();
+    std::fs::create_dir(base.join("My Secrets")).unwrap();
+    for path in [
+        "My Secrets/PASSWORD",
+        "/unmounted/password",
+        "client.key",
+        r"C:\secrets\password",
+    ] {
+        assert_eq!(redact_secret_path(base, Path::new(path)), path);
+    }
+    for secret in ["hunter2", "/q3Zr/x8Lw", "../q3Zr", "a.b c"] {
+        assert_eq!(redact_secret_path(base, Path::new(secret)), HIDDEN);
+    }
+}
