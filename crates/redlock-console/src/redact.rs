@@ -1,13 +1,34 @@
-//! Masking of passwords in command-line arguments that messages quote, and in output.
+//! Masking of passwords in the commands and output that a chaos report repeats.
+//!
+//! The commands must stay runnable, so only the most common notations are masked, and the manual
+//! tells users to keep secrets in exported variables. Errors use the library's `redact_rejected`
+//! instead, which needs no list of notations.
 
 /// The placeholder for a masked password.
 pub(crate) const HIDDEN: &str = "***";
 /// The name suffix of the settings and options that hold passwords.
 const PASSWORD: &str = "password";
 
+/// Masks the passwords in an argument of a command, which follows the argument `previous`.
+pub fn mask_passwords_in_argument(argument: &str, previous: &str) -> String {
+    if announces_password(previous) {
+        HIDDEN.to_owned()
+    } else if previous == "-c" {
+        mask_passwords_in_script(argument)
+    } else {
+        mask_passwords(argument)
+    }
+}
+
+/// Whether the word after `word` is a password, as after `--password`.
+fn announces_password(word: &str) -> bool {
+    let option = word.trim_end_matches(':').to_ascii_lowercase();
+    option.ends_with(PASSWORD) && !option.contains(['$', '='])
+}
+
 /// Masks the passwords in an argument or option value, both in URLs and in `password=...`, which
 /// may be in capitals like the name of a variable.
-pub fn mask_passwords(text: &str) -> String {
+fn mask_passwords(text: &str) -> String {
     let lowercase = text.to_ascii_lowercase();
     let value = lowercase
         .match_indices(PASSWORD)
@@ -45,8 +66,7 @@ pub fn mask_passwords_in_script(script: &str) -> String {
 
 /// Masks one word of a shell command, which still has its quotes.
 fn mask_word(word: &str, previous: &str) -> String {
-    let option = previous.trim_end_matches(':').to_ascii_lowercase();
-    if option.ends_with(PASSWORD) && !option.contains(['$', '=']) && !is_variable(word) {
+    if announces_password(previous) && !is_variable(word) {
         return format!("'{HIDDEN}'");
     }
     for quote in ['\'', '"'] {
@@ -121,18 +141,8 @@ fn find_password_parameter(text: &str) -> Option<usize> {
     text.split_inclusive('=').find_map(|part| {
         end += part.len();
         let (_, name) = part.strip_suffix('=')?.rsplit_once(['?', '&'])?;
-        is_password_parameter(name).then_some(end)
+        name.eq_ignore_ascii_case("pass").then_some(end)
     })
-}
-
-/// Whether `name` spells `pass`, the parameter that has the password in the URL of a Unix socket.
-/// The URL parser drops tabs and line breaks, and then decodes percent-encoded letters.
-fn is_password_parameter(name: &str) -> bool {
-    name.replace(['\t', '\r', '\n'], "")
-        .replace("%70", "p")
-        .replace("%61", "a")
-        .replace("%73", "s")
-        .eq_ignore_ascii_case("pass")
 }
 
 /// Masks the user and password of each URL, even if they contain characters that need escaping.

@@ -13,8 +13,6 @@ fn passwords_are_masked_and_nothing_else() {
         ("redis://u:my password:1@a", "redis://***"),
         ("redis://u:p&pass=q@a", "redis://***"),
         ("unix:///r.sock?pass=p&q", "unix:///r.sock?pass=***"),
-        ("unix:///r.sock?p%61ss=p", "unix:///r.sock?p%61ss=***"),
-        ("unix:///r.sock?\tPass=p", "unix:///r.sock?\tPass=***"),
         (
             "redis://:p@a,unix:///r.sock?db=1&pass=p",
             "redis://***@a,unix:///r.sock?db=1&pass=***",
@@ -67,5 +65,16 @@ fn masking_a_shell_script_replaces_its_passwords_and_keeps_the_rest() {
         ("a redis://:x@b  me@c", "a redis://***@b  me@c"),
     ] {
         assert_eq!(mask_passwords_in_script(script), expected);
+    }
+}
+
+#[test]
+fn an_argument_is_masked_according_to_the_one_before_it() {
+    for (previous, argument, expected) in [
+        ("--password", "x", "***"),
+        ("-c", "PASSWORD=x a", "PASSWORD=*** a"),
+        ("--password-file", "x", "x"),
+    ] {
+        assert_eq!(mask_passwords_in_argument(argument, previous), expected);
     }
 }

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use redlock_console::settings::{after_help, assignment};
-use redlock_console::{Failure, mask_passwords, mask_passwords_in_script, output, quote};
+use redlock_console::{
+    Failure, mask_passwords_in_argument, mask_passwords_in_script, output, quote,
+};
 
 use super::fenced_store::Stamping;
 use super::judge::Thresholds;
@@ -305,7 +307,7 @@ impl Args {
             words.push(format!("--without {}", quote(nemesis)));
         }
         for (setting, value) in &self.set {
-            let given = mask_passwords(&format!("{setting}={value}"));
+            let given = mask_passwords_in_argument(&format!("{setting}={value}"), "--set");
             words.push(format!("--set {}", quote(&given)));
         }
         if let Some(least) = self.min_availability {
@@ -338,10 +340,8 @@ impl Args {
         }
         for word in &self.command {
             let word = word.to_string_lossy();
-            let masked = match words.last().map(String::as_str) {
-                Some("-c") => mask_passwords_in_script(&word),
-                Some(_) | None => mask_passwords(&word),
-            };
+            let previous = words.last().map_or("", String::as_str);
+            let masked = mask_passwords_in_argument(&word, previous);
             words.push(quote(&masked));
         }
         words.join(" ")
