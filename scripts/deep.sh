@@ -135,7 +135,8 @@ inputs() {
 # Prints the names and hashes of files as they are, committed or not.
 files() {
     names=$(git ls-files --cached --others --exclude-standard -- "$@" | sort -u | while read -r file; do
-        [ ! -f "$file" ] || echo "$file"
+        # The target of a symbolic link counts under its own name.
+        [ ! -f "$file" ] || [ -L "$file" ] || echo "$file"
     done)
     echo "$names"
     echo "$names" | git hash-object --stdin-paths

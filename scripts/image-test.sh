@@ -47,6 +47,7 @@ expect 0 doctor
 # The command finds the lock held, and afterwards it is free.
 expect 0 run image-test -- redlock inspect image-test
 expect 1 inspect image-test
+expect 0 docs operations restart
 # The laboratory is left out.
 expect 64 demo
 

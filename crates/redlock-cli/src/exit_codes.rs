@@ -119,6 +119,7 @@ const TABLE: [Row; 14] = [
         code: Code::Of(Exit::USAGE),
         summary: "invalid arguments, or no nodes given",
         per_subcommand: &[
+            (&["docs"], "invalid arguments, or no such page or section"),
             (
                 &[
                     "chaos",
@@ -213,7 +214,17 @@ const TABLE: [Row; 14] = [
         summary: "a setting, key or node URL is invalid.\nrun, elect: other clients use a conflicting \
              node list.\nrun: this machine's clock is wrong",
         per_subcommand: &[
-            (&["completions", "config example", "demo", "dev", "man"], ""),
+            (
+                &[
+                    "completions",
+                    "config example",
+                    "demo",
+                    "dev",
+                    "docs",
+                    "man",
+                ],
+                "",
+            ),
             (&["chaos"], "a setting or the scenario is invalid"),
             (&["config check"], "the settings have errors"),
             (

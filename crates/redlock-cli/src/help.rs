@@ -15,13 +15,14 @@ const GROUPS: [(&str, &[&str]); 5] = [
         &["config", "init", "doctor", "tune", "members", "nodes"],
     ),
     ("Develop and test", &["dev", "demo", "chaos", "bench"]),
-    ("Shell integration", &["completions", "man"]),
+    (
+        "Manual and shell integration",
+        &["docs", "man", "completions"],
+    ),
 ];
 
-/// Where the pages that messages name are, because they are not installed with the binary.
-const MANUAL: &str = "\
-Messages name pages of the manual, such as docs/operations.md. The directory
-docs/ is in the source of redlock-quorum, and is not installed with this tool.";
+/// How to read the pages that messages name.
+pub(crate) const MANUAL: &str = "To read a page that a message names: redlock docs PAGE [SECTION]";
 
 /// Replaces clap's alphabetical list of subcommands with the grouped list.
 pub(crate) fn group_subcommands(command: Command) -> Command {

@@ -24,8 +24,8 @@ use redlock_console::{Exit, Failure, Report, ReportArgs, Threads};
 use redlock_lab::{chaos, demo, dev};
 
 use crate::subcommands::{
-    bench, break_lock, config, doctor, init, inspect, leader, list, man_and_completions, members,
-    nodes, run, serve, tune,
+    bench, break_lock, config, docs, doctor, init, inspect, leader, list, man_and_completions,
+    members, nodes, run, serve, tune,
 };
 
 /// Distributed locks on a quorum of independent Redis masters (Redlock).
@@ -64,6 +64,7 @@ enum Command {
     Demo(demo::Args),
     #[cfg(feature = "lab")]
     Dev(dev::Args),
+    Docs(docs::Args),
     #[command(visible_alias = "status")]
     Doctor(doctor::Args),
     Elect(run::elect::Args),
@@ -134,6 +135,7 @@ async fn dispatch(command: Command, report: Report) -> Result<Exit, Failure> {
         Command::Demo(args) => demo::run(args, report).await,
         #[cfg(feature = "lab")]
         Command::Dev(args) => dev::run(args, report).await,
+        Command::Docs(args) => docs::run(&args, report),
         Command::Doctor(args) => doctor::run(args).await,
         Command::Elect(args) => run::elect::run(args, report).await,
         Command::Init(args) => init::run(args, report).await,

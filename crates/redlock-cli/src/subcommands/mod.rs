@@ -3,6 +3,7 @@
 pub(crate) mod bench;
 pub(crate) mod break_lock;
 pub(crate) mod config;
+pub(crate) mod docs;
 pub(crate) mod doctor;
 pub(crate) mod init;
 pub(crate) mod inspect;

@@ -23,6 +23,7 @@ mod cron_jobs;
 mod demo;
 mod dev;
 mod doc_snippets;
+mod docs;
 mod doctor;
 mod elect;
 mod environment;
@@ -50,6 +51,8 @@ mod plain_redlock;
 mod printed_commands;
 mod processes;
 mod quarantine;
+#[path = "../../../../tests/support/references.rs"]
+mod references;
 mod released;
 mod run;
 #[cfg(target_os = "linux")]

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::findings::{Finding, Severity};
 use super::outage::Outage;
 use super::{Health, LockObstacle, QuorumStatus};
+use crate::help::MANUAL;
 use crate::node_report::{Measurements, SurveyedNode, VotingState, format_clock_rate};
 
 /// How many leading characters of a run id are shown: enough to distinguish two ids.
@@ -56,17 +57,17 @@ pub(super) fn as_text(
     if !findings.is_empty() {
         text.push('\n');
     }
+    let summary = closing_summary(nodes, quorum);
+    if text.contains("docs/") || summary.contains("docs/") {
+        let _ = writeln!(text, "{}\n", medium.fill("", MANUAL));
+    }
     let (word, tone) = match health {
         Health::Healthy => ("healthy", Tone::Good),
         Health::Degraded => ("degraded", Tone::Doubtful),
         Health::NoQuorum if quorum.is_met => ("no locks", Tone::Bad),
         Health::NoQuorum => ("no quorum", Tone::Bad),
     };
-    let _ = writeln!(
-        text,
-        "{}",
-        medium.paragraph(word, tone, &closing_summary(nodes, quorum))
-    );
+    let _ = writeln!(text, "{}", medium.paragraph(word, tone, &summary));
     text
 }
 

@@ -1,0 +1,161 @@
+//! `redlock docs`: prints the manual, which is embedded at build time.
+
+use redlock_console::output::{self, Medium, Table, plain};
+use redlock_console::{Exit, Failure, Report};
+
+/// All pages, as `build.rs` has listed them.
+const PAGES: &[Page] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
+
+/// Print a page of the manual, or one of its sections
+#[derive(Debug, clap::Args)]
+#[command(after_long_help = "\
+Examples:
+  redlock docs                               # list the pages
+  redlock docs operations | less             # a page
+  redlock docs operations restart            # a section
+  redlock docs docs/operations.md \"Restart\"  # as a message spells it
+  redlock docs docs/nodes.md#persistence")]
+pub(crate) struct Args {
+    /// The page, by its name or its path. Without it, the pages are listed.
+    page: Option<String>,
+    /// The heading of a section, which is printed with its subsections.
+    section: Vec<String>,
+}
+
+pub(crate) fn run(args: &Args, report: Report) -> Result<Exit, Failure> {
+    let Some(reference) = &args.page else {
+        output::print(&list_pages())?;
+        return Ok(Exit::SUCCESS);
+    };
+    match find(reference, &args.section.join(" ")) {
+        Ok(text) => output::print(text).map(|()| Exit::SUCCESS),
+        Err(choices) => {
+            report.notice(choices);
+            Ok(Exit::USAGE)
+        }
+    }
+}
+
+fn list_pages() -> String {
+    let mut table = Table::new(&["PAGE", "TITLE"]);
+    for page in PAGES {
+        table.row(vec![plain(page.name()), plain(&page.title())]);
+    }
+    table.render(Medium::of_stdout())
+}
+
+/// Returns a page, or its section if `reference` has an anchor or `heading` is not empty.
+///
+/// # Errors
+///
+/// A message that lists the pages, or the sections of the page.
+fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
+    let (path, anchor) = reference.split_once('#').unwrap_or((reference, heading));
+    // A reference that is pasted from a message can end with the punctuation of its sentence.
+    let path = path.trim_end_matches([',', '.']).to_lowercase();
+    let mut pages = PAGES.iter();
+    let Some(page) = pages.find(|page| page.name().eq_ignore_ascii_case(name_of(&path))) else {
+        let names = PAGES.iter().map(Page::name);
+        return Err(list("there is no such page; the pages are:", names));
+    };
+    if anchor.is_empty() {
+        return Ok(page.text);
+    }
+    section(page.text, &page.headings(), anchor).ok_or_else(|| {
+        let name = page.name();
+        let headings = page.headings().into_iter().map(|heading| heading.text);
+        list(&format!("{name} has no such section; it has:"), headings)
+    })
+}
+
+fn list<'a>(introduction: &str, items: impl Iterator<Item = &'a str>) -> String {
+    let lines = items.flat_map(|item| ["\n  ", item]);
+    [introduction].into_iter().chain(lines).collect()
+}
+
+/// A text file of the manual.
+struct Page {
+    /// The path in the repository.
+    path: &'static str,
+    text: &'static str,
+}
+
+impl Page {
+    fn name(&self) -> &'static str {
+        name_of(self.path)
+    }
+
+    /// Returns the first heading, the first sentence of the leading comment, or a dashboard's title.
+    fn title(&self) -> String {
+        if let Ok(json) = serde_json::from_str::<serde_json::Value>(self.text) {
+            return format!("Grafana dashboard {}", json["title"]);
+        }
+        let line = self.text.lines().next().unwrap_or_default();
+        let sentence = line.split(". ").next().unwrap_or(line);
+        sentence.trim_matches(['#', ' ', '.']).to_owned()
+    }
+
+    fn headings(&self) -> Vec<Heading<'static>> {
+        if self.path.ends_with(".md") {
+            headings_of(self.text)
+        } else {
+            Vec::new()
+        }
+    }
+}
+
+/// Returns a page's file name without `.md`. Other extensions stay, because `kubernetes.yaml` is
+/// not the page `kubernetes`.
+fn name_of(path: &str) -> &str {
+    let file = path.rsplit('/').next().unwrap_or(path);
+    file.strip_suffix(".md").unwrap_or(file)
+}
+
+struct Heading<'a> {
+    /// The number of `#` characters.
+    level: usize,
+    text: &'a str,
+    /// Where the heading's line begins in the page.
+    offset: usize,
+}
+
+fn headings_of(markdown: &str) -> Vec<Heading<'_>> {
+    let mut headings = Vec::new();
+    let mut is_in_code = false;
+    let mut offset = 0;
+    for line in markdown.split_inclusive('\n') {
+        let text = line.trim_start_matches('#');
+        let level = line.len() - text.len();
+        if line.trim_start().starts_with("```") {
+            is_in_code = !is_in_code;
+        } else if !is_in_code && level > 0 && text.starts_with(' ') {
+            let text = text.trim();
+            headings.push(Heading {
+                level,
+                text,
+                offset,
+            });
+        }
+        offset += line.len();
+    }
+    headings
+}
+
+/// Returns the first section with this heading or anchor, including its subsections.
+fn section<'a>(page: &'a str, headings: &[Heading<'_>], wanted: &str) -> Option<&'a str> {
+    let wanted = anchor_of(wanted);
+    let mut headings = headings.iter();
+    let start = headings.find(|heading| anchor_of(heading.text) == wanted)?;
+    let next = headings.find(|heading| heading.level <= start.level);
+    Some(&page[start.offset..next.map_or(page.len(), |next| next.offset)])
+}
+
+/// Returns the name by which links lead to a heading.
+fn anchor_of(heading: &str) -> String {
+    let mut anchor = heading.trim().to_lowercase().replace(' ', "-");
+    anchor.retain(|c| c.is_alphanumeric() || "-_".contains(c));
+    anchor
+}
+
+#[cfg(test)]
+mod tests;

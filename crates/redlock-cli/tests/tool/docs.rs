@@ -1,0 +1,65 @@
+//! `redlock docs`, and the references of messages to the manual.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use crate::references::{anchor_of, files, references_of};
+use crate::support::{Ended, Scene, shell};
+
+/// Runs a command outside of the checkout, with invalid settings.
+fn run(command: &str) -> Ended {
+    let mut shell = shell(command);
+    Ended::of(shell.current_dir("/").env("REDLOCK_CONFIG", "absent"))
+}
+
+/// Takes the references from the sources of all shipped crates, the alerts and the example settings.
+#[test]
+fn each_reference_to_the_manual_can_be_read_with_the_tool() {
+    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut sources = vec![top.join("redlock.example.toml")];
+    for directory in ["src", "crates", "docs"] {
+        for extension in ["rs", "toml", "yaml", "json"] {
+            sources.extend(files(&top.join(directory), extension));
+        }
+    }
+    let texts = sources.iter().map(|file| fs::read_to_string(file).unwrap());
+    let mut references = BTreeSet::from_iter(texts.flat_map(|text| references_of(&text)));
+    references.retain(|reference| reference.starts_with("docs/"));
+    assert!(references.len() > 40, "{references:#?}");
+    for reference in references {
+        let ended = run(&format!("redlock docs {reference}"));
+        let printed = &ended.quietly(0).stdout;
+        let (path, anchor) = reference.split_once('#').unwrap_or((&reference, ""));
+        let page = fs::read_to_string(top.join(path)).unwrap();
+        if anchor.is_empty() {
+            assert_eq!(*printed, page, "{reference}");
+        } else {
+            assert!(page.contains(printed), "{reference}");
+            assert_eq!(anchor_of(printed.lines().next().unwrap()), anchor);
+        }
+    }
+}
+
+#[test]
+fn the_pages_are_listed_and_an_unknown_name_lists_what_there_is() {
+    let pages =
+        "…README…\nconfiguration\tConfiguration\n…kubernetes.yaml\t…prometheus-alerts.yaml…";
+    run("redlock docs").prints(0, pages);
+    run("redlock docs manual").tells(64, "…no such page…\n  operations\n…");
+    run("redlock docs operations reboot").tells(64, "…no such section…\n  Restart\n…");
+    run("redlock docs operations change THE nodes").prints(0, "## Change the nodes\n…");
+}
+
+#[test]
+fn the_help_and_a_doctor_that_names_a_page_say_once_how_to_read_it() {
+    let count = |ended: Ended| ended.stdout.matches("redlock docs PAGE").count();
+    assert_eq!(count(run("redlock --help")), 1);
+    let scene = Scene::new(3);
+    let doctor = || scene.run("doctor --sample=0s");
+    let healthy = doctor();
+    assert!(!healthy.stdout.contains("docs/"), "{healthy:?}");
+    assert_eq!(count(healthy), 0);
+    scene.kill(&[0, 1]);
+    assert_eq!(count(doctor()), 1);
+}
