@@ -1,9 +1,12 @@
 //! Reloading of password and TLS files for every connection, without blocking a task.
 
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, oneshot};
+use futures::FutureExt as _;
+use futures::channel::oneshot;
+use futures::future::Shared;
 
 use crate::error::{NodeFailure, SettingsError};
 
@@ -11,7 +14,9 @@ use crate::error::{NodeFailure, SettingsError};
 /// only one thread, however many connection attempts need the file.
 pub(super) struct FileReloader<T> {
     read: Box<dyn Fn() -> PendingFileRead<T> + Send + Sync>,
-    running: Mutex<Option<PendingFileRead<T>>>,
+    /// The latest read. Callers share it instead of taking turns, because a caller whose runtime is
+    /// blocked would otherwise keep the watchdog from logging in.
+    latest: Mutex<Option<Shared<PendingFileRead<T>>>>,
     /// The name of the setting and the path as configured, for error messages.
     name: (&'static str, String),
     limit: Duration,
@@ -19,7 +24,7 @@ pub(super) struct FileReloader<T> {
 
 type PendingFileRead<T> = oneshot::Receiver<Result<T, SettingsError>>;
 
-impl<T: Send + 'static> FileReloader<T> {
+impl<T: Clone + Send + 'static> FileReloader<T> {
     pub(super) fn new(
         (setting, path): (&'static str, &str),
         limit: Duration,
@@ -28,7 +33,7 @@ impl<T: Send + 'static> FileReloader<T> {
         let read = Box::new(move || spawn_read(read.clone()));
         Self {
             read,
-            running: Mutex::default(),
+            latest: Mutex::default(),
             name: (setting, path.to_owned()),
             limit,
         }
@@ -45,17 +50,15 @@ impl<T: Send + 'static> FileReloader<T> {
             .unwrap_or_else(|_| Err(self.file_failure(format!("not read within {:?}", self.limit))))
     }
 
+    /// Returns the read that is still running, or else a new one: a finished read is stale.
+    fn join_or_start_read(&self) -> Shared<PendingFileRead<T>> {
+        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.take_if(|read| read.clone().now_or_never().is_some());
+        latest.get_or_insert_with(|| (self.read)().shared()).clone()
+    }
+
     async fn read_once(&self) -> Result<T, NodeFailure> {
-        let mut running = self.running.lock().await;
-        // An earlier caller may have abandoned a read. If that read is still running, wait for it.
-        // If it has finished, its result is stale, so read again.
-        let reading = match running.take() {
-            Some(reading) if reading.is_empty() => reading,
-            Some(_) | None => (self.read)(),
-        };
-        let read = running.insert(reading).await;
-        *running = None;
-        match read {
+        match self.join_or_start_read().await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(SettingsError::File {
                 setting,

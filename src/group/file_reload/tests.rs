@@ -37,3 +37,18 @@ async fn a_hung_file_read_blocks_one_thread_and_is_reported() {
     assert!(reread.read().await.is_ok());
     assert!(started.load(Ordering::SeqCst) <= 2);
 }
+
+/// A runtime blocks while its connection reads the file. The watchdog's connection reads it too.
+#[tokio::test]
+async fn a_reader_that_is_not_polled_delays_no_other_reader() {
+    let (go_on, gone_on) = mpsc::channel::<()>();
+    let gone_on = Arc::new(std::sync::Mutex::new(gone_on));
+    let limit = Duration::from_secs(10);
+    let file = FileReloader::new(("password_file", "/file"), limit, move || {
+        Ok(gone_on.lock().unwrap().recv().is_err())
+    });
+    let mut blocked = std::pin::pin!(file.read());
+    assert!(futures::poll!(&mut blocked).is_pending());
+    drop(go_on);
+    assert_eq!(file.read().await, Ok(true));
+}
