@@ -16,8 +16,10 @@ mod usage_errors;
 mod watch;
 
 use std::env;
+use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use redlock_console::{Exit, Failure, Report, ReportArgs, Threads};
 #[cfg(feature = "lab")]
@@ -86,7 +88,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let cli = match parse_command_line() {
+    let cli = match parse_command_line(env::args_os()) {
         Ok(cli) => cli,
         Err(error) => return usage_errors::report_clap_error(error),
     };
@@ -106,9 +108,13 @@ fn main() -> ExitCode {
     report.conclude(dispatch(cli.command, report), threads)
 }
 
-fn parse_command_line() -> Result<Cli, clap::Error> {
+fn parse_command_line(words: impl Iterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let mut command = build_clap_command();
-    let mut matches = command.try_get_matches_from_mut(env::args_os())?;
+    let mut matches = command.try_get_matches_from_mut(words)?;
+    if let Some(arguments) = matches.subcommand_matches("run") {
+        run::second_values::check(arguments)
+            .map_err(|message| clap::Error::raw(ErrorKind::TooManyValues, message + "\n"))?;
+    }
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 

@@ -14,6 +14,7 @@ mod nested;
 mod options;
 mod outage_notices;
 mod platform;
+pub(crate) mod second_values;
 mod skip_message;
 mod terminal_modes;
 

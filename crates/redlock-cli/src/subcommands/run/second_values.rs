@@ -1,0 +1,103 @@
+//! The refusal of a KEY that was meant as a second value of an option.
+//!
+//! In `--node A B C job`, as from an unquoted `$URLS`, B and C would become the names of locks. The
+//! job would run on one node, and a host with another order would be a second holder.
+
+use clap::ArgMatches;
+use redlock_quorum::Setting;
+
+/// The options of `redlock run` that take a duration, by their IDs.
+const DURATION_OPTIONS: [&str; 5] = ["wait", "hold_at_least", "ttl", "max_ttl", "kill_after"];
+
+/// What the second value of an option would be.
+#[derive(Clone, Copy)]
+enum Kind {
+    Node,
+    Setting,
+    Duration,
+}
+
+/// Checks that no KEY directly follows an option's value and could be another such value. If all
+/// KEYs have that form, the user has chosen such names.
+///
+/// # Errors
+///
+/// The message. It does not repeat the word, which can have a password.
+pub(crate) fn check(run: &ArgMatches) -> Result<(), String> {
+    let keys = words_of(run, "keys");
+    for (position, option, kind) in option_values(run) {
+        let is_next = |(at, key): &(usize, String)| *at == position + 1 && kind.fits(key);
+        if keys.iter().any(is_next) && !keys.iter().all(|(_, key)| kind.fits(key)) {
+            return Err(format!(
+                "the word after the value of --{} looks like another value, but would become the \
+                 name of a lock; {}, or put another KEY first",
+                option.replace('_', "-"),
+                kind.remedy(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the position of each value that could have a second one, with its option.
+fn option_values(run: &ArgMatches) -> Vec<(usize, &'static str, Kind)> {
+    let mut values = Vec::new();
+    // A user who repeats `--node` knows that it takes one value.
+    if let [(position, _)] = words_of(run, "nodes")[..] {
+        values.push((position, "node", Kind::Node));
+    }
+    for (position, assignment) in words_of(run, "set") {
+        if matches!(setting_of(&assignment), Some("nodes" | "next_nodes")) {
+            values.push((position, "set", Kind::Node));
+        }
+        values.push((position, "set", Kind::Setting));
+    }
+    for option in DURATION_OPTIONS {
+        let positions = run.indices_of(option).into_iter().flatten();
+        values.extend(positions.map(|position| (position, option, Kind::Duration)));
+    }
+    values
+}
+
+/// Returns the values of an argument as they were typed, with their positions on the command line.
+fn words_of(run: &ArgMatches, id: &str) -> Vec<(usize, String)> {
+    let positions = run.indices_of(id).into_iter().flatten();
+    let words = run.get_raw(id).into_iter().flatten();
+    let words = words.map(|word| word.to_string_lossy().into_owned());
+    positions.zip(words).collect()
+}
+
+fn setting_of(assignment: &str) -> Option<&str> {
+    assignment.split_once('=').map(|(name, _)| name.trim())
+}
+
+impl Kind {
+    fn fits(self, word: &str) -> bool {
+        match self {
+            Self::Node => word == "," || has_node_scheme(word.trim_start_matches(',')),
+            Self::Setting => Setting::all().any(|one| setting_of(word) == Some(one.name())),
+            // Only zero is a duration without a unit.
+            Self::Duration => word != "0" && humantime::parse_duration(word).is_ok(),
+        }
+    }
+
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Node => "join the URLs with commas and without spaces",
+            Self::Setting => "repeat --set for each setting",
+            Self::Duration => "write a duration without spaces, as in 1h30m",
+        }
+    }
+}
+
+fn has_node_scheme(word: &str) -> bool {
+    let Some((scheme, _)) = word.split_once(":/") else {
+        return false;
+    };
+    // Before a suffix such as `+sentinel`.
+    let protocol = scheme.split('+').next().unwrap_or(scheme).to_lowercase();
+    ["redis", "rediss", "valkey", "valkeys", "unix"].contains(&protocol.as_str())
+}
+
+#[cfg(test)]
+mod tests;
