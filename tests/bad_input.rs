@@ -82,7 +82,7 @@ const LINES: &[Row] = &[
         "Malformed quorum",
         "\"two\" … a whole number",
     ),
-    ("quorum = 2.0", "Malformed quorum", "2 … a whole number"),
+    ("quorum = 2.5", "Malformed quorum", "2.5 … a whole number"),
     ("quorum = -2", "Malformed quorum", "-2 … a whole number"),
     (
         "quorum = 99999999999999999999",
