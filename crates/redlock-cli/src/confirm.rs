@@ -12,7 +12,7 @@ use serde_json::Value;
 #[derive(clap::Args)]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
-    nodes: NodeArgs,
+    pub(crate) nodes: NodeArgs,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,

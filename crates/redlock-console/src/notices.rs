@@ -25,8 +25,8 @@ use crate::{Exit, Failure};
 const HELP_HEADING: &str = "Output";
 
 /// The log filter without `--verbose`: the events that a waiting user should see anyway.
-const DEFAULT_LOG_FILTER: &str =
-    "redlock_quorum::lease::acquire=warn,redlock_quorum::config=warn,redlock_serve=info";
+const DEFAULT_LOG_FILTER: &str = "redlock_quorum::lease::acquire=warn,redlock_quorum::config=warn,\
+     redlock_console=warn,redlock_serve=info";
 
 /// The log target of the library's events about the failure and recovery of a node. The library
 /// limits their rate.

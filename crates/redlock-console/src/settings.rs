@@ -3,10 +3,11 @@
 
 use std::env;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redlock_quorum::{Redlock, RedlockBuilder, Settings};
+use redlock_quorum::{Redlock, RedlockBuilder, Settings, redact_rejected};
+use tracing::warn;
 
 use crate::failure::Failure;
 
@@ -47,6 +48,9 @@ pub struct NodeArgs {
     /// Override one setting, as in `--set ttl=5s`. Repeatable.
     #[arg(long, value_name = "SETTING=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
+    /// Whether `--node` also replaces the `next_nodes` of the file and the environment.
+    #[arg(skip)]
+    replaces_both_lists: bool,
 }
 
 /// The upper bound of duration options. No lock lasts longer, and larger values could overflow
@@ -117,14 +121,59 @@ impl NodeArgs {
         if let Some(file) = self.file() {
             builder = builder.file(file);
         }
-        let Self { nodes, set, .. } = self;
+        self.warn_of_ignored_nodes();
         builder = builder.environment();
-        if !nodes.is_empty() {
-            builder = builder.flag("--node", "nodes", &nodes.join(","));
+        if let Some(urls) = self.joined_nodes() {
+            if self.replaces_both_lists {
+                builder = builder.next_nodes(Vec::<String>::new());
+            }
+            builder = builder.flag("--node", "nodes", &urls);
         }
-        set.iter().fold(builder, |builder, (setting, value)| {
+        self.set.iter().fold(builder, |builder, (setting, value)| {
             builder.flag(&format!("--set {setting}"), setting, value)
         })
+    }
+
+    /// Lets `--node` name all nodes, even if the file or the environment has `next_nodes`. Only for
+    /// `redlock init`: a client that takes locks would leave its membership change.
+    pub fn with_only_named_nodes(mut self) -> Self {
+        self.replaces_both_lists = true;
+        self
+    }
+
+    /// Returns the values of `--node` as one list, if there are any. Joining adds no empty entry.
+    fn joined_nodes(&self) -> Option<String> {
+        let given = self.nodes.iter().filter(|urls| !urls.trim().is_empty());
+        let mut list = String::new();
+        for urls in given {
+            if !list.is_empty() && !list.trim_end().ends_with(',') {
+                list.push(',');
+            }
+            list += urls;
+        }
+        (!self.nodes.is_empty()).then_some(list)
+    }
+
+    /// Warns if the command line has nodes that are not used, because this client may then have
+    /// other nodes than the rest. That is no error, since a wrapper may override its own default.
+    fn warn_of_ignored_nodes(&self) {
+        if self.nodes.iter().any(|urls| urls.trim().is_empty()) {
+            warn!(
+                "an empty --node is ignored; check that its variable is set, because all clients \
+                 need the same nodes"
+            );
+        }
+        for list in ["nodes", "next_nodes"] {
+            let assigned = self.set.iter().filter(|(setting, _)| setting == list);
+            let mut values: Vec<_> = assigned.map(|(_, urls)| urls.clone()).collect();
+            values.extend(self.joined_nodes().filter(|_| list == "nodes"));
+            if values.iter().any(|urls| *urls != values[0]) {
+                warn!(
+                    "only the last `--set {list}=` counts, and the other values of {list} on the \
+                     command line are ignored; to use all, join the URLs with commas"
+                );
+            }
+        }
     }
 
     /// Returns the settings file that `--config` or the environment names.
@@ -136,16 +185,28 @@ impl NodeArgs {
     pub(crate) fn option_value(&self, name: &str) -> Option<String> {
         match self.set.iter().rfind(|(setting, _)| setting == name) {
             Some((_, value)) => Some(value.clone()),
-            None if name == "nodes" && !self.nodes.is_empty() => Some(self.nodes.join(",")),
+            None if name == "nodes" => self.joined_nodes(),
             None => None,
         }
     }
 
     /// Overrides `--config` with `file`, unless that is `None`.
     pub fn with_file(mut self, file: Option<PathBuf>) -> Self {
+        if let (Some(file), Some(config)) = (&file, &self.config)
+            && !is_same_file(file, config)
+        {
+            let [file, config] =
+                [file, config].map(|path| redact_rejected(&path.to_string_lossy()));
+            warn!("--config {config} is ignored, because only one settings file is read: {file}");
+        }
         self.config = file.or(self.config);
         self
     }
+}
+
+fn is_same_file(first: &Path, second: &Path) -> bool {
+    let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    resolved(first) == resolved(second)
 }
 
 /// Returns the settings file that `REDLOCK_CONFIG` names, if any.

@@ -22,7 +22,8 @@ cannot tell which, so they put the node in quarantine: it does not count towards
 every lock that it may have lost has expired. Run this command once when you set up new nodes, to \
 skip that quarantine. Never run it after a restart or a flush, or for a server that replaces \
 another at its address, because a lock could get a second holder. The command refuses a node \
-whose data shows that it is not new.
+whose data shows that it is not new. With --node, it ignores the `next_nodes` of the settings \
+file and the environment.
 
 A node stays declared across restarts only if it is durable (`appendonly yes` and `appendfsync \
 always`) and has no replicas. The command does not end a quarantine that has another cause, such \
@@ -48,7 +49,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
-    confirm::run(args.change, DeclareNew, report).await
+    let mut change = args.change;
+    // Before a membership change, the file's `next_nodes` would add the old nodes, which are not new.
+    change.nodes = change.nodes.with_only_named_nodes();
+    confirm::run(change, DeclareNew, report).await
 }
 
 struct DeclareNew;

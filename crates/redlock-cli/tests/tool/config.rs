@@ -106,3 +106,36 @@ fn settings_table_is_styled_and_aligned_on_a_terminal() {
     let [of_nodes, of_ttl] = places;
     assert_eq!(of_nodes, [of_ttl[0]; 3], "{shown}");
 }
+
+#[test]
+fn nodes_or_a_file_that_are_not_used_get_one_notice() {
+    for (arguments, notice) in [
+        (
+            "--set nodes=A --set nodes=B",
+            "only the last `--set nodes=`",
+        ),
+        ("--set nodes=A --node B", "only the last `--set nodes=`"),
+        ("--set next_nodes=A --set next_nodes=B", "next_nodes=`"),
+        ("--node A --node '' --node B", "an empty --node"),
+        ("--node A,,B", "nodes: an empty entry"),
+        ("--node ,A", "nodes: an empty entry"),
+        ("--set nodes=A,,", "nodes: an empty entry"),
+        ("--node A,,", "nodes: an empty entry"),
+        ("--config other.toml", "--config other.toml is ignored"),
+        ("--config ./r.toml", ""),
+        ("--set nodes=A --node A", ""),
+        ("--node A, --node B,", ""),
+        ("--node redis://:pass,,word@a", ""),
+    ] {
+        let arguments = arguments
+            .replace('A', "redis://a")
+            .replace('B', "redis://b");
+        let ended = config(
+            "nodes = ['redis://c']",
+            &format!("check r.toml {arguments}"),
+        );
+        let notices = usize::from(!notice.is_empty());
+        assert_eq!(ended.ends(0).stderr.lines().count(), notices, "{ended:?}");
+        assert!(ended.stderr.contains(notice), "{ended:?}");
+    }
+}

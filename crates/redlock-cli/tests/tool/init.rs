@@ -115,3 +115,16 @@ fn init_and_nodes_forget_prompt_again_if_a_node_restarts_before_confirmation() {
         assert_like(&asking.finish(1), "…redlock: nothing was …");
     }
 }
+
+/// The settings have both lists of a change, and the old node has just lost its data.
+#[test]
+fn only_the_nodes_of_the_command_line_are_declared_new_beside_next_nodes() {
+    let scene = undeclared(Durability::Always);
+    let all = [0, 1, 2].map(|node| format!("redis://{}", scene.name(node)));
+    let next = format!("next_nodes = {all:?}\nnext_quorum = 3");
+    scene.write("both.toml", next);
+    let init = format!("init --yes --config both.toml {}", scene.nodes(&[1, 2]));
+    scene.run(&init).prints(0, "…2 of 2 nodes vote…");
+    let old = format!("run --no-wait {} k -- true", scene.nodes(&[0]));
+    scene.run(&old).tells(69, "…in quarantine…");
+}
