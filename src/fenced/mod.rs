@@ -70,7 +70,7 @@ const INEXACT_INTEGER_MIN: u64 = 1 << 53;
 /// - The script does not declare the keys of your commands. Kvrocks therefore refuses its writes if
 ///   `lua-strict-key-accessing` is on, and Dragonfly runs nothing else during a call.
 /// - A script cannot run `MULTI`, `WATCH`, `EVAL` or `SUBSCRIBE`, and blocking commands return
-///   immediately inside a script.
+///   immediately or are refused.
 /// - Replies have their RESP2 form. An integer reply of 2^53 or more is an error, because Lua would
 ///   round it. Use `GET` to read such a number exactly.
 ///

@@ -71,7 +71,7 @@ const TABLE: [Row; 14] = [
         summary: "doctor: there is a problem, but a quorum is available.\ninspect, leader, list: no \
              holder or leader was found.\nbreak, chaos, init, nodes: the prompt was \
              declined.\nbench, break, chaos, demo, init, nodes: some step failed.\nmembers: clients \
-             use different node lists.\ntune --check: an unsafe or wasteful setting, or a faulty node",
+             use different node lists.\ntune --check: an unsafe or wasteful setting, stalls or an outage",
         per_subcommand: &[
             (&["bench"], "some locks could not be acquired or released"),
             (
@@ -106,7 +106,7 @@ const TABLE: [Row; 14] = [
             ),
             (
                 &["tune"],
-                "with --check: an unsafe or wasteful setting, or a faulty node",
+                "with --check: an unsafe or wasteful setting, repeated stalls,\nor a lost quorum",
             ),
         ],
     },
