@@ -28,6 +28,7 @@ deny         1  today sh scripts/deny.sh
 alerts       2  pages sh scripts/alerts.sh
 stores       3  pages sh scripts/stores.sh
 features     4  pages make features
+lowest       4  today sh scripts/lowest.sh
 recovery     5  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"
 shop         7  pages sqlite3 --version || exit $MISSING; make shop shop-mistakes SEEDS=1 VARIANTS='correct ignores-token ends-on-outage proceeds-on-error'
 schedules    5  code  make schedules
