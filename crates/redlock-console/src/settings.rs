@@ -143,10 +143,10 @@ impl NodeArgs {
 
     /// Returns the values of `--node` as one list, if there are any. Joining adds no empty entry.
     fn joined_nodes(&self) -> Option<String> {
-        let given = self.nodes.iter().filter(|urls| !urls.trim().is_empty());
+        let given = self.nodes.iter().map(|urls| urls.trim_end());
         let mut list = String::new();
-        for urls in given {
-            if !list.is_empty() && !list.trim_end().ends_with(',') {
+        for urls in given.filter(|urls| !urls.is_empty()) {
+            if !list.is_empty() && !list.ends_with(',') {
                 list.push(',');
             }
             list += urls;

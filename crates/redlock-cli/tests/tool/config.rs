@@ -125,6 +125,7 @@ fn nodes_or_a_file_that_are_not_used_get_one_notice() {
         ("--config ./r.toml", ""),
         ("--set nodes=A --node A", ""),
         ("--node A, --node B,", ""),
+        ("--node 'A\n' --node B", ""),
         ("--node redis://:pass,,word@a", ""),
     ] {
         let arguments = arguments

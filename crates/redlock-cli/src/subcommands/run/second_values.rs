@@ -30,7 +30,7 @@ pub(crate) fn check(run: &ArgMatches) -> Result<(), String> {
         if keys.iter().any(is_next) && !keys.iter().all(|(_, key)| kind.fits(key)) {
             return Err(format!(
                 "the word after the value of --{} looks like another value, but would become the \
-                 name of a lock; {}, or put another KEY first",
+                 name of a lock; {}, or if it is a KEY, put it right after another KEY",
                 option.replace('_', "-"),
                 kind.remedy(),
             ));
