@@ -44,15 +44,16 @@ fn list_pages() -> String {
     table.render(Medium::of_stdout())
 }
 
-/// Returns a page, or its section if `reference` has an anchor or `heading` is not empty.
+/// Returns a page, or its section if `reference` or `heading` names one.
 ///
 /// # Errors
 ///
 /// A message that lists the pages, or the sections of the page.
 fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
-    let (path, anchor) = reference.split_once('#').unwrap_or((reference, heading));
+    let (path, rest) = reference.split_once(['#', ',']).unwrap_or((reference, ""));
+    let anchor = anchor_of(&format!("{rest} {heading}"));
     // A reference that is pasted from a message can end with the punctuation of its sentence.
-    let path = path.trim_end_matches([',', '.']).to_lowercase();
+    let path = path.trim_end_matches(['.', ';', ':', ')']).to_lowercase();
     let mut pages = PAGES.iter();
     let Some(page) = pages.find(|page| page.name().eq_ignore_ascii_case(name_of(&path))) else {
         let names = PAGES.iter().map(Page::name);
@@ -61,7 +62,7 @@ fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
     if anchor.is_empty() {
         return Ok(page.text);
     }
-    section(page.text, &page.headings(), anchor).ok_or_else(|| {
+    section(page.text, &page.headings(), &anchor).ok_or_else(|| {
         let name = page.name();
         let headings = page.headings().into_iter().map(|heading| heading.text);
         list(&format!("{name} has no such section; it has:"), headings)
@@ -150,9 +151,9 @@ fn section<'a>(page: &'a str, headings: &[Heading<'_>], wanted: &str) -> Option<
     Some(&page[start.offset..next.map_or(page.len(), |next| next.offset)])
 }
 
-/// Returns the name by which links lead to a heading.
+/// Returns the name by which links lead to a heading, which a terminal may have wrapped.
 fn anchor_of(heading: &str) -> String {
-    let mut anchor = heading.trim().to_lowercase().replace(' ', "-");
+    let mut anchor = Vec::from_iter(heading.to_lowercase().split_whitespace()).join("-");
     anchor.retain(|c| c.is_alphanumeric() || "-_".contains(c));
     anchor
 }

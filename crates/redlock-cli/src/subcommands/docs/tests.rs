@@ -8,6 +8,7 @@ fn a_section_has_its_subsections_and_code_and_is_the_first_of_its_name() {
     for (wanted, expected) in [
         ("STOP IT", Some(first)),
         ("stop-it", Some(first)),
+        ("Stop\n    it", Some(first)),
         ("Below", Some("### Below\ntext\n")),
         ("last-really", Some("## Last, `really`\nend\n")),
         ("title", Some(&page)),
@@ -25,6 +26,8 @@ fn a_reference_is_found_however_a_message_or_a_page_spells_it() {
     for (reference, heading) in [
         ("docs/operations.md", "Restart"),
         ("docs/operations.md,", "Restart."),
+        ("docs/operations.md, \"Restart\"", ""),
+        ("docs/operations.md).", "Restart"),
         ("docs/operations.md#restart.", ""),
         ("../docs/OPERATIONS.MD#Restart", ""),
     ] {
