@@ -54,6 +54,22 @@ fn release_scripts_fail_and_keep_the_key_if_a_needed_command_is_denied() {
     }
 }
 
+/// A lock may be named like an application's value. A reply above our limit would close the
+/// connection, which all locks of the client share.
+#[test]
+fn scripts_return_at_most_1024_bytes_of_another_owner() {
+    let server = Server::start();
+    server.run_command(format!("SET lock {} PX 600000", "#".repeat(2000)));
+    for (script, keys, arguments) in [
+        (&ACQUIRE_MANY, "lock", "1000 1 token"),
+        (&ACQUIRE_SHARED, "lock", "1000 '' token none"),
+        (&REGISTER, "lock queue", "me '' eager 250 '' 500 1 500 ''"),
+    ] {
+        let reply = format!("{:?}", server.eval(script.text(), keys, arguments));
+        assert_eq!(reply.matches('#').count(), 1024, "{arguments}");
+    }
+}
+
 /// Several callers in one call get what each would get alone: none has a lock of another one, and
 /// one that is denied leaves nothing to the next.
 #[test]
