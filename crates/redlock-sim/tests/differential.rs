@@ -341,7 +341,8 @@ fn command(random: &mut Random) -> Request {
     let start = random.pick(&["0", "1", "-1", "-2"]);
     let stop = random.pick(&["0", "1", "-1", "5"]);
     words(&match random.below(32) {
-        0..3 => format!("SET {text} {member} NX PX {ttl}"),
+        0..2 => format!("SET {text} {member} NX PX {ttl}"),
+        2 => format!("GETRANGE {any} 0 1"),
         3 => format!("SET {text} {member} PX {ttl}"),
         4 => format!("SET {any} {member}"),
         5 => format!("GET {any}"),

@@ -60,7 +60,7 @@ const fn table_entry(
 
 use Effect::{Adds, NotInScripts, Reads, Removes};
 
-static COMMANDS: [Command; 31] = [
+static COMMANDS: [Command; 32] = [
     table_entry("auth", 2, NotInScripts, server::auth),
     table_entry("config", 3, NotInScripts, server::config),
     table_entry("eval", 3, NotInScripts, scripts::eval),
@@ -72,6 +72,7 @@ static COMMANDS: [Command; 31] = [
     table_entry("unsubscribe", 2, NotInScripts, server::unsubscribe),
     table_entry("exists", 2, Reads, keys::exists),
     table_entry("get", 2, Reads, strings::get),
+    table_entry("getrange", 4, Reads, strings::getrange),
     table_entry("hgetall", 2, Reads, hashes::hgetall),
     table_entry("hmget", 3, Reads, hashes::hmget),
     table_entry("info", 1, Reads, server::info),
@@ -106,6 +107,12 @@ fn find_command(name: &str) -> Option<&'static Command> {
 /// Whether the command called `name` may modify keys.
 pub(crate) fn is_write_command(name: &str) -> bool {
     find_command(name).is_some_and(|command| matches!(command.effect, Removes | Adds))
+}
+
+/// Whether the command called `name` is simulated.
+#[cfg(feature = "lua")]
+pub(crate) fn is_known_command(name: &str) -> bool {
+    find_command(name).is_some()
 }
 
 /// Executes a command, or returns the error with which a server would refuse it.

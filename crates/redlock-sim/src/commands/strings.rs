@@ -1,4 +1,4 @@
-//! String commands: `SET`, `GET` and `MGET`.
+//! String commands: `SET`, `GET`, `GETRANGE` and `MGET`.
 
 use crate::errors::{NOT_AN_INTEGER, WRONG_TYPE, error_reply, not_simulated};
 use crate::keyspace::{Entry, Value};
@@ -10,6 +10,18 @@ pub(super) fn get(state: &mut State, call: &CommandCall<'_>) -> Reply {
     match state.value_of_key_argument(call, 1) {
         None => Reply::Nil,
         Some(Value::Text(text)) => Reply::Bulk(text.clone()),
+        Some(Value::Hash(_) | Value::SortedSet(_)) => error_reply(WRONG_TYPE),
+    }
+}
+
+pub(super) fn getrange(state: &mut State, call: &CommandCall<'_>) -> Reply {
+    let range = [2, 3].map(|index| number(call.argument(index)).map(usize::try_from));
+    let [Some(Ok(0)), Some(Ok(last))] = range else {
+        return not_simulated("GETRANGE but of the start of a value");
+    };
+    match state.value_of_key_argument(call, 1) {
+        None => Reply::Bulk(Vec::new()),
+        Some(Value::Text(text)) => Reply::Bulk(text[..text.len().min(last + 1)].to_vec()),
         Some(Value::Hash(_) | Value::SortedSet(_)) => error_reply(WRONG_TYPE),
     }
 }

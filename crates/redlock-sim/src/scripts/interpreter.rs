@@ -152,7 +152,7 @@ fn create_string_array(lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Table> {
     }
 }
 
-/// Builds the Lua table `redis`, with `call` and `pcall`.
+/// Builds the Lua table `redis`, with `call`, `pcall` and `acl_check_cmd`.
 fn create_redis_table(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     let context = Rc::clone(running);
@@ -169,10 +169,23 @@ fn create_redis_table(lua: &Lua, running: &Rc<RefCell<ScriptContext>>) -> mlua::
         values::to_lua(lua, &context.borrow_mut().run_command(arguments))
     };
     redis.raw_set("pcall", lua.create_function(pcall)?)?;
+    let context = Rc::clone(running);
+    let check = move |_: &Lua, name: String| context.borrow().is_permitted(&name.to_lowercase());
+    redis.raw_set("acl_check_cmd", lua.create_function(check)?)?;
     Ok(redis)
 }
 
 impl ScriptContext {
+    /// Whether the script's caller may run the command called `name`. Fails if the server lacks the
+    /// command, or cannot tell.
+    fn is_permitted(&self, name: &str) -> mlua::Result<bool> {
+        let can_tell = ![Version::Redis6, Version::Kvrocks].contains(&self.state.settings.version);
+        if !can_tell || !commands::is_known_command(name) {
+            return Err(mlua::Error::runtime("ERR cannot check this command"));
+        }
+        Ok(!self.state.is_denied_by_acl(self.caller, name))
+    }
+
     /// Executes a Redis command on behalf of the script.
     fn run_command(&mut self, arguments: MultiValue) -> Reply {
         let Some(arguments) = values::arguments(arguments) else {
