@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use redlock_quorum::RedlockBuilder;
 use redlock_quorum::testing::{ClusterMode, LocalCluster, Reply};
+use redlock_quorum::{RedlockBuilder, Removal};
 use tokio::task::spawn_blocking;
 
 #[cfg(feature = "tls")]
@@ -13,8 +13,8 @@ use crate::named_block::named_block;
 #[cfg(feature = "tls")]
 use crate::support::with_tls;
 use crate::support::{
-    LONG, SLACK, as_user, builder, calls, eventually, give_back, node_down, node_up, on_one_thread,
-    run, servers, set_user,
+    LONG, SLACK, all_up, as_user, builder, calls, eventually, everywhere, give_back, node_down,
+    node_up, on_one_thread, run, servers, set_user,
 };
 use crate::waiting::{queued, waits};
 
@@ -231,13 +231,59 @@ async fn every_command_that_the_acl_rule_grants_is_used() {
     for node in redlock.dangerous_declare_new().await {
         assert!(node.result().is_ok(), "{node:?}");
     }
+    redlock.inspect("job").await.unwrap();
     let unused: Vec<_> = granted
+        .filter(|command| *command != "getrange" || can_check_permissions(&cluster))
         .filter(|command| calls(&cluster, 0, command) == 0)
         .collect();
     assert!(
         unused.is_empty(),
         "granted by the rule, and not used by anything here: {unused:?}"
     );
+}
+
+/// Whether a client can learn its permission for a command without trying the command.
+fn can_check_permissions(cluster: &LocalCluster) -> bool {
+    let probe = ["EVAL", "return redis.acl_check_cmd and 1 or 0", "0"];
+    cluster.command(0, &probe).unwrap().int() == Some(1)
+}
+
+fn bytes_sent(cluster: &LocalCluster, node: usize) -> usize {
+    let stats = cluster.command(node, &["INFO", "stats"]).unwrap();
+    let mut lines = stats.text().unwrap().lines();
+    let sent = lines.find_map(|line| line.strip_prefix("total_net_output_bytes:"));
+    sent.unwrap().parse().unwrap()
+}
+
+/// Node 0 permits `GETRANGE` until it is revoked, and node 1 never does. Both nodes are needed for
+/// the quorum, so they have to report the same owner.
+#[tokio::test]
+async fn inspection_downloads_only_the_start_of_a_large_value_if_getrange_is_permitted() {
+    let cluster = servers(2);
+    let forbid = |node| run(&cluster, node, &["ACL", "SETUSER", "locks", "-getrange"]);
+    set_user(&cluster, &[]);
+    forbid(1);
+    let redlock = as_user(&cluster).connect().await.unwrap();
+    all_up(&redlock).await;
+    let large = "#".repeat(1 << 20);
+    everywhere(&cluster, &["SET", "large", &large]);
+    everywhere(&cluster, &["SET", "empty", ""]);
+    let owner_length = async |name| Some(redlock.holder(name).await.unwrap()?.owner().len());
+
+    let before = bytes_sent(&cluster, 0);
+    redlock.inspect("large").await.unwrap();
+    assert_eq!(owner_length("large").await, Some(1024));
+    assert_eq!(owner_length("empty").await, Some(0));
+    assert_eq!(owner_length("absent").await, None);
+    let is_downloaded = bytes_sent(&cluster, 0) - before >= large.len();
+    assert_eq!(is_downloaded, !can_check_permissions(&cluster));
+    assert_nothing_was_refused(&cluster, 1);
+
+    forbid(0);
+    assert_eq!(owner_length("large").await, Some(1024));
+    for node in redlock.dangerous_break("large").await.unwrap() {
+        assert_eq!(node.result(), Ok(&Removal::Removed));
+    }
 }
 
 /// The bug: a client that had connected while it could not subscribe was never notified by that
