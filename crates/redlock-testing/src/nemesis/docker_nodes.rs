@@ -1,5 +1,6 @@
 //! Fault injection for nodes that run in Docker containers.
 
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -57,7 +58,6 @@ pub struct DockerNodes {
     temporary: Option<TemporaryNetwork>,
 }
 
-#[derive(Debug)]
 struct Container {
     name: String,
     image: String,
@@ -75,6 +75,18 @@ struct Container {
     /// Whether Docker removes the container and its data when the server exits, as with `docker run
     /// --rm`.
     is_removed_on_exit: bool,
+}
+
+/// Omits the password.
+impl fmt::Debug for Container {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Container")
+            .field("name", &self.name)
+            .field("image", &self.image)
+            .field("address", &self.address)
+            .field("port", &self.port)
+            .finish_non_exhaustive()
+    }
 }
 
 /// How the host reaches temporary containers.

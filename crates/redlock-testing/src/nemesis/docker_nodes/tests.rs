@@ -86,3 +86,23 @@ fn port_and_password_are_read_from_options_or_else_from_the_environment() {
     assert_eq!(value("--other", "REDIS_PASSWORD=").as_deref(), Some("q"));
     assert_eq!((value("--other", "A="), value("A=", "B=")), (None, None));
 }
+
+#[test]
+fn debug_omits_the_password_of_a_container() {
+    let container = Container {
+        name: "node".to_owned(),
+        image: "redis".to_owned(),
+        network: "default".to_owned(),
+        address: Mutex::new(Ipv4Addr::LOCALHOST.into()),
+        port: DEFAULT_PORT,
+        published: None,
+        has_tls: false,
+        password: Some("hunter2".to_owned()),
+        is_removed_on_exit: false,
+    };
+    let shown = format!("{container:?}");
+    assert!(
+        shown.contains("node") && !shown.contains("hunter2"),
+        "{shown}"
+    );
+}
