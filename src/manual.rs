@@ -1,5 +1,5 @@
 //! The manual for developers. These pages come from the repository's `docs` directory. The pages
-//! for operators are only in that directory.
+//! for operators are in that directory, and `redlock docs` prints them.
 
 macro_rules! pages {
     ($($module:ident: $file:literal, $summary:literal;)+) => {
