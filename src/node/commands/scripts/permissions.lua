@@ -31,6 +31,9 @@ for _, command in ipairs({
     found[#found + 1] = command[1]
   end
 end
+-- Fails if scripts cannot run commands for another reason. A Valkey 9 cluster refuses all of them
+-- once any script has mixed the keys of two slots.
+if not found[1] then redis.call('GET', key) end
 -- Only fencing tokens, wait queues and some kinds of locks need these, so a user may be denied them.
 for _, command in ipairs({
   { 'EXISTS', key }, { 'ZSCORE', key, '' }, { 'ZREM', key, '' }, { 'ZREVRANGE', key, 0, 0 },

@@ -121,3 +121,17 @@ fn a_script_is_sent_without_its_comments() {
     assert_eq!(lua.text(), "local a = 1\nif a then\n  return a\nend");
     assert!(DECLARE.text().starts_with("--!df flags="), "flags stay");
 }
+
+/// A key of another type stands in for a server that refuses the commands of all scripts.
+#[test]
+fn the_permission_check_fails_if_a_script_cannot_read_for_another_reason() {
+    let server = Server::start();
+    let check = || server.eval(PERMISSIONS.text(), "probe", "");
+    assert!(!matches!(check(), Reply::Error(_)));
+    server.run_command("HSET probe field value");
+    // Otherwise the script's own commands would remove the key.
+    let without_deletion = PERMISSIONS.text().replace("'DEL'", "'TYPE'");
+    let without_deletion = without_deletion.replace("'PEXPIRE'", "'EXISTS'");
+    let refused = server.eval(&without_deletion, "probe", "");
+    assert!(matches!(refused, Reply::Error(_)), "{refused:?}");
+}
