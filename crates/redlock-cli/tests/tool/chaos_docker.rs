@@ -221,7 +221,8 @@ case $* in
     *IPAMConfig*) echo network, ;;
     *GlobalIPv6Address*) echo 127.0.0.1 ;;
     *'not .State.Running'*) ;;
-    *StartedAt*) echo latest-start ;;
+    *StartedAt*) echo id latest-start ;;
+    *FinishedAt*) echo kill-time ;;
     logs*) echo "$3" ;;
     events* | wait*) exec sleep 600 ;;
     *) echo image host ;;
@@ -240,10 +241,11 @@ fn chaos_of_containers(fault: &str, cases: &str, options: &str) -> (Scene, Ended
 
 #[test]
 fn a_crash_that_docker_restarts_fails_the_run_and_the_next_output_is_followed() {
-    let events = "events) printf '%s\\n' start 'die 74' start 'die 101' start ;;";
-    let check = "until [ $(grep -c since=latest-start instance-0.log) = 2 ]; do sleep 0.1; done";
+    let events = "events) printf '%s\\n' start 'die 1000000001 74' start 'die 2 101' start ;;";
+    let check = "until [ $(grep -c since instance-0.log) = 2 ]; do sleep 0.1; done";
     let options = format!("--instances docker:app --check '{check}'");
-    let (_scene, ended) = chaos_of_containers("", events, &options);
+    let (scene, ended) = chaos_of_containers("", events, &options);
+    assert!(scene.read("instance-0.log").contains("--since=1.000000001"));
     let expected = json!({
         "wrong": ["app exited with code 101 at …, and Docker restarted it"],
         "warnings": ["app exited with code 74 at …"],
@@ -252,15 +254,41 @@ fn a_crash_that_docker_restarts_fails_the_run_and_the_next_output_is_followed() 
     ended.tells(1, "…exit with 75…");
 }
 
+/// After the kill, the container crashes and restarts before the tool follows it again.
 #[test]
-fn a_kill_by_the_tool_is_no_crash() {
+fn a_kill_by_the_tool_is_no_crash_but_the_exit_right_after_it_is() {
     let kill = "fault = [{ nemesis = 'kill-client', at = '0s', for = '100ms' }]";
     let docker = "kill) touch killed; until [ -e died ]; do sleep 0.1; done ;; \
-                  events) [ -e died ] && exec sleep 600; until [ -e killed ]; do sleep 0.1; done; \
-                          echo die 137; touch died ;;";
-    let (_scene, ended) = chaos_of_containers(kill, docker, "--instances docker:app");
-    let expected = json!({ "wrong": [], "faults": [{ "nemesis": "kill-client" }] });
-    reports(&ended, 2, &expected);
+                  events) if [ $2 = --since=kill-time ]; then \
+                              printf '%s\\n' 'die 1 137' start 'die 2 101' start; \
+                          elif [ ! -e died ]; then \
+                              until [ -e killed ]; do sleep 0.1; done; echo die 1 137; touch died; \
+                          fi ;;";
+    let check = "until [ $(grep -c since instance-0.log) = 2 ]; do sleep 0.1; done";
+    let options = format!("--instances docker:app --check '{check}'");
+    let (_scene, ended) = chaos_of_containers(kill, docker, &options);
+    let report = reports(
+        &ended,
+        1,
+        &json!({ "wrong": ["app exited with code 101 at …"] }),
+    );
+    assert!(!report["wrong"].to_string().contains("137"), "{report:#}");
+}
+
+/// The container exits whenever it has no network, so it waits for its restart at the healing.
+#[test]
+fn a_partition_is_healed_only_when_the_container_runs_with_its_network() {
+    let cut = "fault = [{ nemesis = 'cut-client', at = '0s', for = '100ms' }]";
+    let docker = "network) touch backoff ;; \
+                  inspect) case $* in *Restarting*) rm backoff 2>/dev/null && echo true; exit 0 ;; \
+                                      *GlobalIPv6*) [ ! -e backoff ] || touch too-early ;; esac ;;";
+    let (scene, ended) = chaos_of_containers(cut, docker, "--instances docker:app");
+    reports(
+        &ended,
+        2,
+        &json!({ "faults": [{ "nemesis": "cut-client" }] }),
+    );
+    assert!(!scene.has("backoff") && !scene.has("too-early"));
 }
 
 #[test]

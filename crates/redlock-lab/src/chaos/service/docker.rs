@@ -5,35 +5,22 @@ use std::sync::Arc;
 
 use redlock_testing::{ClientContainer, ClusterError};
 
-/// The script that prints the output of the container `$1` until the container exits. The output
-/// begins now, or with the container's latest start if `$2` is `restarted`.
-const PRINT_OUTPUT: &str = r#"
-from=--tail=0
-[ "$2" != restarted ] || from=--since=$(docker inspect --format '{{.State.StartedAt}}' "$1")
-docker logs --follow "$from" "$1"
-"#;
-/// The end of that script for a container without a restart policy, for which the script stands in.
-pub(super) const EXIT_LIKE_CONTAINER: &str = r#"exit "$(docker wait "$1")""#;
+/// The script that prints the output of the container `$1` until the container exits. The option
+/// `$2` says where the output begins.
+pub(super) const PRINT_OUTPUT: &str = r#"docker logs --follow "$2" "$1""#;
+/// The script that stands in for a container without a restart policy: like [`PRINT_OUTPUT`], but it
+/// exits with the container's code.
+pub(super) const STAND_IN: &str = r#"docker logs --follow "$2" "$1"; exit "$(docker wait "$1")""#;
 
-/// Where the output of a container begins.
-#[derive(Clone, Copy)]
-pub(super) enum OutputStart {
-    Now,
-    LatestStart,
-}
-
-/// Returns the command that prints a container's output until it exits, and then runs `script_end`.
-pub(super) fn print_output_command(
+/// Returns the command that runs one of these scripts. The output begins now, or at the time `since`
+/// on Docker's clock.
+pub(super) fn output_command(
+    script: &str,
     container: &ClientContainer,
-    from: OutputStart,
-    script_end: &str,
+    since: Option<&str>,
 ) -> [OsString; 6] {
-    let script = [PRINT_OUTPUT, script_end].concat();
-    let state = match from {
-        OutputStart::Now => "running",
-        OutputStart::LatestStart => "restarted",
-    };
-    ["sh", "-c", &script, "sh", container.name(), state].map(OsString::from)
+    let from = since.map_or_else(|| "--tail=0".to_owned(), |time| format!("--since={time}"));
+    ["sh", "-c", script, "sh", container.name(), &from].map(OsString::from)
 }
 
 /// Calls Docker for a container, on a blocking thread.

@@ -15,17 +15,19 @@ use rustix::process::Signal;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::docker::{OutputStart, print_output_command, run_docker};
+use super::docker::{PRINT_OUTPUT, output_command, run_docker};
 use super::environment::Environment;
 use super::log::{OutputLine, Source};
 use super::process_tree::ProcessTree;
 use super::{EVENT_CAPACITY, ServiceEvent};
 
-/// The script that prints the [`DockerEvent`]s of the container `$1`, since its latest start. It
-/// selects the container by its ID, because the name `web-1` would also select `web-10`.
+/// The script that prints the [`DockerEvent`]s of the container `$1` since the time `$2`, or else
+/// since its latest start. It selects the container by its ID, because the name `web-1` would also
+/// select `web-10`.
 const PRINT_EVENTS: &str = r#"
-own=$(docker inspect --type container --format '--filter=container={{.Id}} --since={{.State.StartedAt}}' "$1") &&
-    docker events $own --filter=event=start --filter=event=die --format '{{.Action}} {{index .Actor.Attributes "exitCode"}}'
+found=$(docker inspect --type container --format '{{.Id}} {{.State.StartedAt}}' "$1") &&
+    docker events --since="${2:-${found#* }}" --filter="container=${found% *}" --filter=event=start --filter=event=die \
+        --format '{{.Action}} {{.TimeNano}} {{index .Actor.Attributes "exitCode"}}'
 echo disconnected
 "#;
 
@@ -51,14 +53,16 @@ pub(super) struct RestartFollower {
 }
 
 impl RestartFollower {
+    /// Starts to follow a container from now on, or from the time at which the tool has killed it.
     pub(super) async fn start(
         container: &Arc<ClientContainer>,
         instance: usize,
-        from: OutputStart,
+        killed_at: Option<&str>,
         events: &mpsc::Sender<ServiceEvent>,
     ) -> Result<Self, Failure> {
         let (sender, lines) = mpsc::channel(EVENT_CAPACITY);
-        let words = ["sh", "-c", PRINT_EVENTS, "sh", container.name()].map(OsString::from);
+        let since = killed_at.unwrap_or_default();
+        let words = ["sh", "-c", PRINT_EVENTS, "sh", container.name(), since].map(OsString::from);
         let source = Source::Instance(instance);
         let docker_events =
             ProcessTree::start(&words, &Environment::default(), source, sender).await?;
@@ -69,10 +73,10 @@ impl RestartFollower {
             events: events.clone(),
             expects_kill: Arc::clone(&expects_kill),
             output: None,
-            has_exited: false,
+            state: killed_at.map_or(RunState::Running, |_| RunState::Killed),
             last_message: String::new(),
         };
-        task.follow_output(from).await?;
+        task.follow_output(killed_at).await?;
         Ok(Self {
             docker_events,
             expects_kill,
@@ -97,23 +101,40 @@ impl RestartFollower {
 /// A line of [`PRINT_EVENTS`].
 enum DockerEvent {
     Start,
-    Die { code: u8 },
+    /// `time` is on Docker's clock, in the form of `--since`.
+    Die {
+        code: u8,
+        time: String,
+    },
     Disconnected,
 }
 
 impl DockerEvent {
     /// Returns `None` for a warning or an error of the `docker` command.
     fn parse(line: &str) -> Option<Self> {
-        match line.split_once(' ').unwrap_or((line, "")) {
-            ("start", _) => Some(Self::Start),
-            ("die", code) => Some(Self::Die {
-                // Docker reports -1 if it does not know the code.
-                code: code.parse().unwrap_or(u8::MAX),
-            }),
-            ("disconnected", "") => Some(Self::Disconnected),
+        match Vec::from_iter(line.split(' '))[..] {
+            ["start", ..] => Some(Self::Start),
+            ["die", nanoseconds, code] => {
+                let time = Duration::from_nanos(nanoseconds.parse().ok()?);
+                Some(Self::Die {
+                    // Docker reports -1 if it does not know the code.
+                    code: code.parse().unwrap_or(u8::MAX),
+                    time: format!("{}.{:09}", time.as_secs(), time.subsec_nanos()),
+                })
+            }
+            ["disconnected"] => Some(Self::Disconnected),
             _ => None,
         }
     }
+}
+
+/// The state of the container, according to the events so far.
+enum RunState {
+    /// The tool has killed it. That exit is repeated among the first events.
+    Killed,
+    Running,
+    /// It has exited at this time on Docker's clock.
+    Exited(String),
 }
 
 /// The task that turns Docker's events into [`ContainerEvent`]s.
@@ -124,8 +145,7 @@ struct Task {
     expects_kill: Arc<AtomicBool>,
     /// The command that prints the output of the container's latest run.
     output: Option<ProcessTree>,
-    /// Whether the run that `output` follows has ended.
-    has_exited: bool,
+    state: RunState,
     /// The latest line of the `docker` command that was no event.
     last_message: String,
 }
@@ -147,7 +167,7 @@ impl Task {
     async fn handle_line(&mut self, line: OutputLine) -> Result<(), String> {
         match DockerEvent::parse(&line.text) {
             Some(DockerEvent::Start) => self.handle_start().await,
-            Some(DockerEvent::Die { code }) => self.handle_exit(code, line.at).await,
+            Some(DockerEvent::Die { code, time }) => self.handle_exit(code, time, line.at).await,
             Some(DockerEvent::Disconnected) => {
                 Err(format!("`docker events` has ended: {}", self.last_message))
             }
@@ -160,18 +180,19 @@ impl Task {
 
     async fn handle_start(&mut self) -> Result<(), String> {
         run_docker(&self.container, ClientContainer::refresh_addresses).await?;
-        if std::mem::take(&mut self.has_exited) {
-            let followed = self.follow_output(OutputStart::LatestStart).await;
+        if let RunState::Exited(time) = std::mem::replace(&mut self.state, RunState::Running) {
+            let followed = self.follow_output(Some(&time)).await;
             followed.map_err(|error| error.to_string())?;
         }
         Ok(())
     }
 
-    async fn handle_exit(&mut self, code: u8, at: u64) -> Result<(), String> {
-        if self.expects_kill() && code == Exit::by_signal(Signal::KILL).code() {
+    async fn handle_exit(&mut self, code: u8, time: String, at: u64) -> Result<(), String> {
+        let is_own_kill = self.expects_kill() && code == Exit::by_signal(Signal::KILL).code();
+        if is_own_kill || matches!(self.state, RunState::Killed) {
             return Ok(());
         }
-        self.has_exited = true;
+        self.state = RunState::Exited(time);
         // The exit is reported first, because a busy daemon replies only after the restart.
         self.report(at, ContainerEvent::Exited { code }).await;
         run_docker(&self.container, ClientContainer::refresh_addresses).await?;
@@ -183,11 +204,11 @@ impl Task {
     }
 
     /// Follows the output of the latest run, after the last lines of the previous run.
-    async fn follow_output(&mut self, from: OutputStart) -> Result<(), Failure> {
+    async fn follow_output(&mut self, since: Option<&str>) -> Result<(), Failure> {
         if let Some(previous) = self.output.take() {
             previous.wait_for_descendants(OUTPUT_TIMEOUT).await;
         }
-        let words = print_output_command(&self.container, from, "");
+        let words = output_command(PRINT_OUTPUT, &self.container, since);
         let source = Source::Instance(self.instance);
         let events = self.events.clone();
         let output = ProcessTree::start(&words, &Environment::default(), source, events).await?;
