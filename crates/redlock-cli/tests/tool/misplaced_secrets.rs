@@ -179,7 +179,7 @@ fn search_arguments(search: &mut Search) {
                 match argument.as_str() {
                     "--tls-cert" => words.push(format!("--tls-key={}", files.key.display())),
                     "--tls-key" => {
-                        words.push(format!("--tls-cert={}", files.certificate.display()))
+                        words.push(format!("--tls-cert={}", files.certificate.display()));
                     }
                     _ => {}
                 }
