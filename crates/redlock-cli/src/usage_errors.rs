@@ -87,9 +87,10 @@ fn suggest_missing_dashes(
         [line] if line.contains(' ') => "sh -c 'COMMAND'",
         _ => "COMMAND",
     };
-    let before: Vec<_> = before
-        .iter()
-        .map(|word| quote(&redact_rejected(word)))
-        .collect();
+    // A redacted word could be pasted, and would then name another lock.
+    if before.iter().any(|word| redact_rejected(word) != *word) {
+        return Some(format!("run [OPTIONS] KEY -- {command}"));
+    }
+    let before: Vec<_> = before.iter().map(|word| quote(word)).collect();
     Some(format!("{} -- {command}", before.join(" ")))
 }

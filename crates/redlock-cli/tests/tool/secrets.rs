@@ -219,11 +219,11 @@ fn secrets_in_an_invalid_command_line_are_masked() {
         ("doctor --set password:in-a-flag", "password:***"),
         (
             "run --node redis://u:in-the-url@plain@h key ls",
-            "run --node 'redis:***' key -- COMMAND",
+            "run [OPTIONS] KEY -- COMMAND",
         ),
         (
             "run --set=password=in-a-flag key ls",
-            "run '--set=***' key -- COMMAND",
+            "run [OPTIONS] KEY -- COMMAND",
         ),
     ] {
         let text = run(directory.path(), "", "", arguments, 64);
