@@ -43,7 +43,9 @@ pub fn redact_secret_path(base: &Path, path: &Path) -> String {
     // The root, a drive and `..` always exist, so only a name shows that the text is a path.
     let named = path.ancestors().filter(|part| part.file_name().is_some());
     let first_name = named.last();
-    if first_name.is_some_and(|name| base.join(name).exists()) || looks_like_path(&text) {
+    let is_on_disk = first_name.is_some_and(|name| base.join(name).exists());
+    // A template such as `/run/secrets/$VARIABLE` can put a URL behind a directory that exists.
+    if is_on_disk && !text.contains("://") || looks_like_path(&text) {
         text.into_owned()
     } else {
         HIDDEN.to_owned()

@@ -39,7 +39,13 @@ fn the_path_of_a_secret_is_shown_only_if_it_cannot_be_the_secret() {
     ] {
         assert_eq!(redact_secret_path(base, Path::new(path)), path);
     }
-    for secret in ["hunter2", "/q3Zr/x8Lw", "../q3Zr", "a.b c"] {
+    for secret in [
+        "hunter2",
+        "/q3Zr/x8Lw",
+        "../q3Zr",
+        "a.b c",
+        "My Secrets/redis://:p@a",
+    ] {
         assert_eq!(redact_secret_path(base, Path::new(secret)), HIDDEN);
     }
 }
