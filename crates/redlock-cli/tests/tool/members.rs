@@ -94,7 +94,7 @@ fn clients_of_a_retired_list_are_told_how_to_return_to_it() {
         job(&scene, &both);
         scene.run(&format!("members {both}")).code == 0
     });
-    let remedy = "…to return to a retired list…Clients have no votes after a change…";
+    let remedy = "…Clients have no votes after a change…To return to a retired list, make another membership change…";
     let run = format!("run --no-wait {alone} job -- true");
     scene.run(&run).tells(69, remedy);
     scene.run(&format!("members {alone}")).prints(1, remedy);
