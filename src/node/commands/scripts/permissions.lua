@@ -6,7 +6,7 @@
 --
 -- KEYS[1]  a key that never exists
 -- Returns  the commands, separated by spaces; empty if there are none. A command that the server
---          lacks has the prefix '-'.
+--          lacks has the prefix '-'. The word '+GETRANGE' says that this optional command is permitted.
 local key, found = KEYS[1], {}
 
 -- Runs a command, and notes it if the server lacks it. Returns its error, or an empty text.
@@ -29,11 +29,12 @@ for _, command in ipairs({
   -- not about permissions.
   if string.find(said, 'The user executing', 1, true) or string.find(said, 'ACL failure', 1, true) then
     found[#found + 1] = command[1]
+  elseif command[1] == 'GET' and said ~= '' and not found[1] then
+    -- No lock works here. A Valkey 9 cluster refuses the commands of all scripts, once any script
+    -- has mixed the keys of two slots.
+    return { err = said }
   end
 end
--- Fails if scripts cannot run commands for another reason. A Valkey 9 cluster refuses all of them
--- once any script has mixed the keys of two slots.
-if not found[1] then redis.call('GET', key) end
 -- Only fencing tokens, wait queues and some kinds of locks need these, so a user may be denied them.
 for _, command in ipairs({
   { 'EXISTS', key }, { 'ZSCORE', key, '' }, { 'ZREM', key, '' }, { 'ZREVRANGE', key, 0, 0 },
@@ -41,4 +42,7 @@ for _, command in ipairs({
 }) do
   try(command)
 end
+-- Trying the command would add an entry to ACL LOG, which operators monitor. The check needs Redis 7.
+local is_checked, is_permitted = pcall(function() return redis.acl_check_cmd('GETRANGE', key, '0', '0') end)
+if is_checked and is_permitted then found[#found + 1] = '+GETRANGE' end
 return table.concat(found, ' ')

@@ -129,9 +129,5 @@ fn the_permission_check_fails_if_a_script_cannot_read_for_another_reason() {
     let check = || server.eval(PERMISSIONS.text(), "probe", "");
     assert!(!matches!(check(), Reply::Error(_)));
     server.run_command("HSET probe field value");
-    // Otherwise the script's own commands would remove the key.
-    let without_deletion = PERMISSIONS.text().replace("'DEL'", "'TYPE'");
-    let without_deletion = without_deletion.replace("'PEXPIRE'", "'EXISTS'");
-    let refused = server.eval(&without_deletion, "probe", "");
-    assert!(matches!(refused, Reply::Error(_)), "{refused:?}");
+    assert!(matches!(check(), Reply::Error(_)));
 }
