@@ -45,7 +45,7 @@ pub fn redact_secret_path(base: &Path, path: &Path) -> String {
     let first_name = named.last();
     let is_on_disk = first_name.is_some_and(|name| base.join(name).exists());
     // A template such as `/run/secrets/$VARIABLE` can put a URL behind a directory that exists.
-    if is_on_disk && !text.contains("://") || looks_like_path(&text) {
+    if is_on_disk && split_after_scheme(&text).is_none() || looks_like_path(&text) {
         text.into_owned()
     } else {
         HIDDEN.to_owned()

@@ -45,6 +45,7 @@ fn the_path_of_a_secret_is_shown_only_if_it_cannot_be_the_secret() {
         "../q3Zr",
         "a.b c",
         "My Secrets/redis://:p@a",
+        "My Secrets/unix:/s?pass=p",
     ] {
         assert_eq!(redact_secret_path(base, Path::new(secret)), HIDDEN);
     }
