@@ -50,8 +50,10 @@ fn list_pages() -> String {
 ///
 /// A message that lists the pages, or the sections of the page.
 fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
-    let (path, rest) = reference.split_once(['#', ',']).unwrap_or((reference, ""));
-    let anchor = anchor_of(&format!("{rest} {heading}"));
+    let (path, rest) = reference
+        .split_once(['#', ',', ' '])
+        .unwrap_or((reference, ""));
+    let anchor = anchor_of(if rest.is_empty() { heading } else { rest });
     // A reference that is pasted from a message can end with the punctuation of its sentence.
     let path = path.trim_end_matches(['.', ';', ':', ')']).to_lowercase();
     let mut pages = PAGES.iter();
