@@ -59,7 +59,8 @@ move_locks() {
     done
     start_server f
     redlock init --yes --node "$(url f)/1" >/dev/null
-    local old_nodes=$REDLOCK_NODES hold_seconds=15
+    # The lock outlasts the quarantine of the new databases, so that only step 3 can wait for it.
+    local old_nodes=$REDLOCK_NODES hold_seconds=40
     redlock run --hold-at-least ${hold_seconds}s moving -- true
 
     sleep $hold_seconds # step 3
