@@ -134,6 +134,21 @@ fn quarantine_of_an_unused_node_counts_from_its_start_only_if_all_nodes_are_loca
     }
 }
 
+/// A lock is granted at 90.2 s, and the node restarts empty at 90.9 s. At 91 s, it reports an uptime
+/// of one second. The bug: the state loss was dated 90 s, so the holder's grant seemed to follow it,
+/// and the next denial erased that grant.
+#[test]
+fn state_loss_of_an_unused_node_is_never_dated_before_its_start() {
+    for (observed, lost_at) in [(90, 90), (91, 91), (99, 91)] {
+        let mut known = ["a", "b", "c"].map(|id| node(id, observed));
+        known[0].record_mut().unused_since = Some(clock(90));
+        let eligibility = GUARD.eligibility(0, &known.map(Some), VotePurpose::Grant);
+        let quarantine = eligibility.quarantine.unwrap();
+        assert_eq!(quarantine.state_lost_at, at(lost_at), "at {observed} s");
+        assert_eq!(quarantine.until, at(114), "at {observed} s");
+    }
+}
+
 #[test]
 fn quarantine_uses_the_longest_ttl_on_any_node_unless_announced_after_the_state_loss() {
     for (first, end) in [(92, 90 + 68), (93, 114)] {
