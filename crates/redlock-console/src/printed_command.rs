@@ -116,12 +116,16 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
     match given {
         Some(file) if name.ends_with("_file") => Some(absolute(Path::new(&file))),
         Some(variable) if name.ends_with("_env") => Some(variable),
-        // A valid URL can have a password only before an `@`, or among its parameters.
-        Some(urls) if name.ends_with("nodes") && !urls.contains(['@', '?']) => {
+        Some(urls) if name.ends_with("nodes") && !may_have_password(&urls) => {
             Some(urls.lines().collect::<Vec<_>>().join(","))
         }
         Some(_) | None => Some(shown),
     }
+}
+
+/// A valid URL can have a password only before an `@`, or in a parameter other than `protocol`.
+fn may_have_password(urls: &str) -> bool {
+    urls.replace("?protocol=", "").contains(['@', '?', '&'])
 }
 
 /// Removes the masked passwords from URLs, so that another setting can supply the password.

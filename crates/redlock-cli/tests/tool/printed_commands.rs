@@ -70,9 +70,14 @@ fn a_printed_break_can_log_in_but_has_no_password() {
     scene.write("cron job/login.toml", format!("nodes = ['{url}']"));
     scene.write("cron job/secret", "s3cret");
     let user = format!("{} --set username=cron", scene.nodes(&[0]));
+    let resp3 = scene.cluster.url(0) + "?protocol=resp3";
     for (options, needs_password) in [
         ("--config login.toml".to_owned(), false),
         (format!("{user} --set password_file=secret"), false),
+        (
+            format!("--node '{resp3}' --set username=cron --set password_file=secret"),
+            false,
+        ),
         (format!("--node {url}"), true),
         (format!("{user} --set password=s3cret"), true),
     ] {
