@@ -123,9 +123,12 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
     }
 }
 
-/// A valid URL can have a password only before an `@`, or in a parameter other than `protocol`.
+/// A valid URL can have a password only before an `@`, or in the parameter `pass`. The other
+/// parameters are listed, because that name can be percent-encoded.
 fn may_have_password(urls: &str) -> bool {
-    urls.replace("?protocol=", "").contains(['@', '?', '&'])
+    let mut parameters = urls.split('?').skip(1).flat_map(|query| query.split('&'));
+    urls.contains('@')
+        || !parameters.all(|it| matches!(it.split_once('='), Some(("db" | "protocol" | "user", _))))
 }
 
 /// Removes the masked passwords from URLs, so that another setting can supply the password.
@@ -140,3 +143,6 @@ fn absolute(file: &Path) -> String {
     let absolute = path::absolute(file).unwrap_or_else(|_| file.to_owned());
     absolute.to_string_lossy().into_owned()
 }
+
+#[cfg(test)]
+mod tests;
