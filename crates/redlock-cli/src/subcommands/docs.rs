@@ -53,7 +53,7 @@ fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
     let (path, rest) = reference
         .split_once(['#', ',', ' '])
         .unwrap_or((reference, ""));
-    let anchor = anchor_of(if rest.is_empty() { heading } else { rest });
+    let anchor = anchor_of(&format!("{rest} {heading}"));
     // A reference that is pasted from a message can end with the punctuation of its sentence.
     let path = path.trim_end_matches(['.', ';', ':', ')']).to_lowercase();
     let mut pages = PAGES.iter();
@@ -64,9 +64,13 @@ fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
     if anchor.is_empty() {
         return Ok(page.text);
     }
-    section(page.text, &page.headings(), &anchor).ok_or_else(|| {
+    let headings = page.headings();
+    let joined = section(page.text, &headings, &anchor);
+    // A link has both an anchor and a heading.
+    let found = joined.or_else(|| section(page.text, &headings, rest));
+    found.ok_or_else(|| {
         let name = page.name();
-        let headings = page.headings().into_iter().map(|heading| heading.text);
+        let headings = headings.iter().map(|heading| heading.text);
         list(&format!("{name} has no such section; it has:"), headings)
     })
 }
