@@ -32,7 +32,7 @@ failed=
 # shellcheck disable=SC2046,SC2086 # a list of words
 "$@" -- $(printf -- '--skip %s ' $searches) || failed="the tests before the searches"
 # A failed search is never repeated.
-if kill -0 $! 2>/dev/null && ! grep -q FAILED "$log" && is_starved && kill $! 2>/dev/null; then
+if kill -0 $! 2>/dev/null && is_starved && ! grep -q FAILED "$log" && kill $! 2>/dev/null; then
     echo "test: the machine is busy, so the searches start over at the normal priority"
     wait $! || true
     search 0 "$@"
