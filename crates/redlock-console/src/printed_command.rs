@@ -126,9 +126,9 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
 /// A valid URL can have a password only before an `@`, or in the parameter `pass`. The other
 /// parameters are listed, because that name can be percent-encoded.
 fn may_have_password(urls: &str) -> bool {
-    let mut parameters = urls.split('?').skip(1).flat_map(|query| query.split('&'));
-    urls.contains('@')
-        || !parameters.all(|it| matches!(it.split_once('='), Some(("db" | "protocol" | "user", _))))
+    let parameters = urls.split('?').skip(1).flat_map(|query| query.split('&'));
+    let mut names = parameters.filter_map(|it| Some(it.split_once('=')?.0));
+    urls.contains('@') || names.any(|name| !["db", "protocol", "user"].contains(&name))
 }
 
 /// Removes the masked passwords from URLs, so that another setting can supply the password.
