@@ -30,7 +30,7 @@ fn a_reference_is_found_however_a_message_or_a_page_spells_it() {
         ("docs/operations.md).", "Restart"),
         ("docs/operations.md \"Restart\"", ""),
         ("docs/operations.md#restart", "Restart"),
-        ("operations.md, ", "Restart"),
+        ("operations, ", "Restart"),
         ("docs/operations.md#restart.", ""),
         ("../docs/OPERATIONS.MD#Restart", ""),
     ] {
