@@ -116,11 +116,17 @@ fn value_to_repeat(setting: &Setting, args: &NodeArgs, settings: &Settings) -> O
     match given {
         Some(file) if name.ends_with("_file") => Some(absolute(Path::new(&file))),
         Some(variable) if name.ends_with("_env") => Some(variable),
-        Some(urls) if name.ends_with("nodes") && !may_have_password(&urls) => {
-            Some(urls.lines().collect::<Vec<_>>().join(","))
-        }
+        Some(urls) if name.ends_with("nodes") && !may_have_password(&urls) => Some(one_line(&urls)),
         Some(_) | None => Some(shown),
     }
+}
+
+/// Joins the lines of a node list. A line may already end with a comma, and two commas would be an
+/// empty entry, or an empty host of a Sentinel URL.
+fn one_line(urls: &str) -> String {
+    let lines = urls.lines().map(|line| line.trim().trim_matches(','));
+    let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
+    lines.join(",")
 }
 
 /// A valid URL can have a password only before an `@`, or in the parameter `pass`. The other

@@ -13,3 +13,14 @@ fn only_a_login_or_the_parameter_pass_counts_as_a_password() {
         assert_eq!(may_have_password(urls), expected, "{urls}");
     }
 }
+
+#[test]
+fn a_node_list_of_several_lines_is_joined_without_empty_entries() {
+    for (lines, expected) in [
+        ("redis://a\nredis://b", "redis://a,redis://b"),
+        ("redis://a,\r\n\nredis://b,\n", "redis://a,redis://b"),
+        ("redis+sentinel://a,\n  b/main", "redis+sentinel://a,b/main"),
+    ] {
+        assert_eq!(one_line(lines), expected);
+    }
+}
