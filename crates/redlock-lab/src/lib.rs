@@ -6,3 +6,5 @@ pub mod demo;
 pub mod dev;
 mod seed;
 mod unavailable_node_report;
+
+pub use chaos::scenario::BUILT_IN as BUILT_IN_SCENARIOS;
