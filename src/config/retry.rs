@@ -33,7 +33,8 @@ impl Retry {
     /// at intervals that grow with their position.
     ///
     /// While there is no quorum, a waiter retries as with [`Retry::exponential`], with pauses from
-    /// 5 ms to 200 ms.
+    /// 5 ms to 200 ms. If a client waits for more than 16 locks, the pauses grow with their number,
+    /// up to 15 s. These longer pauses end once a quorum answers any attempt of the client.
     #[must_use]
     pub const fn fifo() -> Self {
         Self {

@@ -1,5 +1,5 @@
 //! The wait protocol, without IO: the wait queues of a process, the choice of queue nodes, when a
-//! waiter polls or retries, and the limit on attempts under overload.
+//! waiter polls or retries, and the limits on attempts under overload and during an outage.
 
 pub(crate) mod backoff;
 mod head;
@@ -9,4 +9,5 @@ mod queue;
 pub(crate) mod queue_node;
 pub(crate) mod queues;
 pub(crate) mod state;
+mod stranded;
 pub(crate) mod try_state;

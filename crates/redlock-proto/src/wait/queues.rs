@@ -1,6 +1,6 @@
 //! The state that all waiters of a client share: one wait queue per lock, the set of locks that
-//! other clients want, and the attempt limiter. Releases and notifications are handled here.
-//! [`WaiterState`](super::state::WaiterState) is the state of a single waiter.
+//! other clients want, the attempt limiter, and the stranded heads. Releases and notifications are
+//! handled here. [`WaiterState`](super::state::WaiterState) is the state of a single waiter.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::limiter::{Admission, AttemptLimiter, RoundReport};
 use super::queue::{AfterLeaving, Sharing, WaitQueue};
 use super::state::ROUNDS_PER_ATTEMPT;
+use super::stranded::{StrandedHeads, Stranding};
 use crate::types::{AccessMode, Claim, KeySet, Moment, NodeId, NotifyTarget, Resource, Ticket};
 
 /// The maximum number of locks remembered as wanted by other clients. Forgetting one only costs a
@@ -24,6 +25,7 @@ pub struct WaitQueues<W, E> {
     /// extra round trip, once.
     pub(super) wanted: HashSet<Resource>,
     pub(super) limiter: AttemptLimiter<W>,
+    pub(super) stranded: StrandedHeads,
     /// Whether the client is shut down, so that no waiter can join.
     is_closed: bool,
     /// The last number that was assigned to a waiter or an intent.
@@ -73,6 +75,7 @@ impl<W: Clone, E> WaitQueues<W, E> {
             queues: HashMap::new(),
             wanted: HashSet::new(),
             limiter: AttemptLimiter::new(node_timeout),
+            stranded: StrandedHeads::default(),
             is_closed: false,
             last_number: 0,
             messages: Vec::new(),
@@ -215,6 +218,33 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Handles a round of an attempt that has ended `now`.
     pub fn handle_round(&mut self, round: RoundReport, now: Moment, random: impl FnOnce() -> u64) {
         self.limiter.handle_round(round, now, random);
+        for resource in self.stranded.handle_round(round, now) {
+            self.wake_stranded(&resource);
+        }
+    }
+
+    // Stranded heads
+
+    pub(super) fn leave_stranded(&mut self, waiter: &mut Stranding) {
+        if let Some(resource) = self.stranded.leave(waiter) {
+            self.wake_stranded(&resource);
+        }
+    }
+
+    /// Ends the sleep of a head. Its first follower checks that its future gets polled.
+    fn wake_stranded(&mut self, resource: &Resource) {
+        if let Some(queue) = self.queues.get_mut(resource)
+            && !queue.head_state.is_attempting()
+        {
+            self.woken.extend(queue.head_waker());
+            self.woken.extend(queue.handle_head_woken());
+        }
+    }
+
+    /// Whether so many heads are stranded that they rely on each other's retries.
+    #[cfg(feature = "test-util")]
+    pub fn has_many_stranded(&self) -> bool {
+        !self.stranded.longest_sleep().is_zero()
     }
 
     // Waiters

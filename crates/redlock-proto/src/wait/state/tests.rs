@@ -619,3 +619,32 @@ fn a_head_that_has_joined_all_queues_leaves_them_all() {
         assert_eq!(messages(&mut queues), [QueueMessage::LeaveAll]);
     }
 }
+
+/// The head has begun a sleep of seconds when a quorum answers. Its follower must not wait for the
+/// end of that sleep.
+#[test]
+fn a_stranded_head_that_is_not_polled_delays_its_follower_by_one_node_timeout() {
+    let claims: Vec<_> = (0..200).map(|n| Claim::mutex(&n.to_string())).collect();
+    let mut queues = Queues::new(NODE_TIMEOUT);
+    let mut sleeps_until = at(0);
+    for claim in &claims {
+        let mut head = caller(claim, WaitMode::InQueue, 'a');
+        let attempt = head.attempts(&mut queues, 0);
+        let failure = (RetryableFailure::Outage(Duration::ZERO), "down");
+        head.handle_failed(&mut queues, attempt, failure, at(0), u64::MAX)
+            .unwrap();
+        sleeps_until = head.waits_behind(&mut queues, 0);
+    }
+    assert!(sleeps_until > at(3000));
+    let mut follower = caller(&claims[199], WaitMode::InQueue, 'b');
+    follower.waits_behind(&mut queues, 0);
+    let round = crate::RoundReport {
+        began: at(9),
+        limit: NODE_TIMEOUT,
+        answered_at: Some(at(10)),
+    };
+    queues.handle_round(round, at(10), || 0);
+    assert!(queues.woken.ends_with(&['a', 'b']));
+    assert_eq!(follower.waits_behind(&mut queues, 10), at(260));
+    follower.attempts(&mut queues, 260);
+}

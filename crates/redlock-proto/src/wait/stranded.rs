@@ -1,0 +1,123 @@
+//! The *stranded* heads of a client: those whose last attempt found no quorum.
+//!
+//! During an outage, a busy service piles up thousands of calls for different locks. If each head
+//! kept retrying after its backoff, the retries would saturate the process, and make its attempts
+//! time out even after the nodes have returned. But any one attempt finds the end of the outage for
+//! all of them:
+//!
+//! - The more heads are stranded, the longer each one sleeps. Their total rate of attempts is thus
+//!   constant, until the sleeps reach [`POLL_MAX`].
+//! - Each round that a quorum answers wakes a batch of them, whose own rounds wake the next batch.
+//! - A head that leaves wakes another one, which chooses its sleep anew. Otherwise the last few of a
+//!   crowd would sleep as if the crowd were still retrying for them.
+//!
+//! This is not a job for the [attempt limiter](super::limiter), which protects slow nodes, and holds
+//! back every kind of call. An attempt without connections costs the nodes nothing, and tells its
+//! caller at once what is wrong. If the limiter paused such attempts, a try would have to wait, and
+//! most errors would say that no request was sent instead of naming the unreachable nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::backoff::random_duration_up_to;
+use super::limiter::RoundReport;
+use super::polling::POLL_MAX;
+use super::state::{ROUNDS_PER_ATTEMPT, WaitTerms};
+use crate::types::{Moment, Resource};
+
+/// Up to this many stranded heads retry after their backoff alone. They cost little, and so need
+/// not depend on each other.
+const FEW: usize = 16;
+
+/// What each further head adds to the limit of the random sleeps. Together, the heads thus retry
+/// about 100 times a second.
+const SLEEP_PER_HEAD: Duration = Duration::from_millis(20);
+
+/// How many heads are woken per round trip. Tens of thousands at once would keep the runtime so busy
+/// that their attempts time out.
+const BATCH: usize = 256;
+
+/// The stranded heads of one client. Its methods name a head to wake by the resource of its queue.
+#[derive(Debug, Default)]
+pub(super) struct StrandedHeads {
+    heads: BTreeMap<HeadKey, Resource>,
+    batch_woken_at: Moment,
+    last_number: u64,
+}
+
+/// The deadline of a wait, and its number. The most urgent head is thus woken first.
+type HeadKey = (Moment, u64);
+
+/// The state of one waiter among the stranded heads.
+#[derive(Debug, Default)]
+pub(super) struct Stranding {
+    /// `None` until the waiter is stranded for the first time.
+    key: Option<HeadKey>,
+    sleeps_until: Moment,
+}
+
+impl Stranding {
+    /// Whether [`StrandedHeads::leave`] has nothing to do for this waiter.
+    pub(super) fn is_idle(&self) -> bool {
+        self.key.is_none()
+    }
+
+    /// Returns the end of the scheduled sleep, but only once, so that any wake-up ends that sleep.
+    pub(super) fn take_sleep(&mut self, now: Moment) -> Option<Moment> {
+        let until = std::mem::take(&mut self.sleeps_until);
+        (now < until).then_some(until)
+    }
+}
+
+impl StrandedHeads {
+    /// Adds the head of `resource`, and schedules its sleep, which runs concurrently with its backoff.
+    pub(super) fn strand(
+        &mut self,
+        waiter: &mut Stranding,
+        resource: &Resource,
+        terms: &WaitTerms,
+        now: Moment,
+        random: u64,
+    ) {
+        let deadline = terms.deadline;
+        let key = *waiter.key.get_or_insert_with(|| {
+            self.last_number += 1;
+            (deadline, self.last_number)
+        });
+        self.heads.insert(key, resource.clone());
+        let sleep = random_duration_up_to(self.longest_sleep(), random).min(POLL_MAX);
+        // Wake in time for a last whole attempt, so that the caller gets a recent error.
+        let last_at = deadline.saturating_sub(terms.node_timeout * ROUNDS_PER_ATTEMPT);
+        let wakes_by = if now < last_at { last_at } else { deadline };
+        waiter.sleeps_until = wakes_by.min(now + sleep);
+    }
+
+    /// The limit of a random sleep; zero while only few heads are stranded.
+    pub(super) fn longest_sleep(&self) -> Duration {
+        let surplus = self.heads.len().saturating_sub(FEW);
+        SLEEP_PER_HEAD * u32::try_from(surplus).unwrap_or(u32::MAX)
+    }
+
+    /// Handles a round that has ended `now`. Removes and returns the heads to wake.
+    ///
+    /// They are woken even if the limiter will hold them back, or newer callers would overtake them.
+    pub(super) fn handle_round(&mut self, round: RoundReport, now: Moment) -> Vec<Resource> {
+        let is_newer_than_batch = self.batch_woken_at <= round.began;
+        if self.heads.is_empty() || round.answered_at.is_none() || !is_newer_than_batch {
+            return Vec::new();
+        }
+        self.batch_woken_at = now;
+        let batch = std::iter::from_fn(|| self.heads.pop_first()).take(BATCH);
+        batch.map(|(_, resource)| resource).collect()
+    }
+
+    /// Removes a waiter whose wait has ended. Returns the head to wake, also if the waiter was in a
+    /// batch: it may have been cancelled before its round could wake the next batch.
+    pub(super) fn leave(&mut self, waiter: &mut Stranding) -> Option<Resource> {
+        self.heads.remove(&waiter.key.take()?);
+        self.heads.values().next().cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,133 @@
+//! Scenarios for a client that waits for many locks while there is no quorum. Its attempts must not
+//! grow with the number of its waiters, and yet no waiter may miss the end of the outage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use redlock_sim::Data;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::fleet_scenarios::Fleet;
+use super::locks::{self, LockKind};
+use super::open_load::{Call, SECOND, Service};
+use crate::{LockError, Redlock, Retry};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const CROWD: usize = 1000;
+/// How soon after the return of the quorum a waiter must have its lock.
+const SERVED_WITHIN: Duration = Duration::from_millis(500);
+
+fn redlock(service: &Service) -> &Redlock {
+    &service.clients[0].redlock
+}
+
+/// Starts a client, and kills its nodes. No quarantine will delay their return.
+async fn start_outage() -> Arc<Service> {
+    let service = Service::start_with(1, Fleet::builder().dangerous_no_restart_guard()).await;
+    let servers = service.fleet.network.servers();
+    servers.iter().for_each(|server| server.crash());
+    service
+}
+
+/// Restarts the nodes after `lasts`. Returns the time at which the client has a quorum again.
+async fn end_outage(service: &Service, lasts: Duration) -> Duration {
+    sleep(lasts).await;
+    let servers = service.fleet.network.servers();
+    servers.iter().for_each(|server| server.restart(Data::Kept));
+    while !redlock(service).has_quorum() {
+        sleep(MILLISECOND).await;
+    }
+    service.now()
+}
+
+/// Starts `count` calls, each of which acquires and drops a lock of its own.
+fn start_waiters(service: &Service, call: Call, count: usize) -> JoinSet<Result<(), LockError>> {
+    let calls = (0..count).map(|number| {
+        let redlock = redlock(service).clone();
+        let name = format!("lock:{number}");
+        async move {
+            // `locks::acquire` gives all locks of this kind the same names.
+            if call.kind == LockKind::Multi {
+                let multi = redlock.multi([format!("{name}:second"), name]).unwrap();
+                return multi.max_wait(call.options.max_wait).lock().await.map(drop);
+            }
+            let acquiring = locks::acquire(&redlock, call.kind, &name, call.options);
+            acquiring.await.map(drop)
+        }
+    });
+    calls.collect()
+}
+
+/// Returns the attempts per second of `count` waiters. The period spans the longest sleep.
+async fn steady_attempt_rate(kind: LockKind, count: usize) -> u64 {
+    const PERIOD: Duration = Duration::from_secs(15);
+    let service = start_outage().await;
+    let _waiters = start_waiters(&service, Call::new(kind), count);
+    sleep(SECOND * 5).await;
+    let before = redlock(&service).stats().attempts.no_quorum;
+    sleep(PERIOD).await;
+    (redlock(&service).stats().attempts.no_quorum - before) / PERIOD.as_secs()
+}
+
+#[tokio::test(start_paused = true)]
+async fn ten_times_the_waiters_make_at_most_twice_the_attempts() {
+    for kind in LockKind::ALL {
+        let of_few = steady_attempt_rate(kind, CROWD / 10).await;
+        let of_many = steady_attempt_rate(kind, CROWD).await;
+        println!("{kind:?}: {of_few} and {of_many} attempts per second");
+        assert!((1..=2 * of_few).contains(&of_many), "{kind:?}");
+    }
+}
+
+/// The crowd times out, and leaves a candidate that has counted on its retries. The only other
+/// caller pauses for longer than the outage lasts.
+#[tokio::test(start_paused = true)]
+async fn a_candidate_that_outlasts_a_crowd_leads_soon_after_the_outage() {
+    let service = start_outage().await;
+    let call = Call::new(LockKind::Mutex).with_max_wait(SECOND * 2);
+    let _crowd = start_waiters(&service, call, CROWD);
+    sleep(SECOND / 2).await;
+    let rarely = Retry::exponential(SECOND * 30, SECOND * 30);
+    tokio::spawn(redlock(&service).lock("report").retry(rarely));
+    let election = redlock(&service).election("leader").unwrap();
+    let ending = end_outage(&service, MILLISECOND * 2500);
+    let (leadership, ended) = join(election.campaign(), ending).await;
+    let _leadership = leadership.unwrap();
+    assert!(service.now() - ended <= SERVED_WITHIN);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_and_short_calls_behind_it_are_served_soon_after_the_outage() {
+    let service = start_outage().await;
+    let crowd = start_waiters(&service, Call::new(LockKind::Mutex), CROWD);
+    let ended = end_outage(&service, SECOND * 6).await;
+    let short = Call::new(LockKind::Mutex).with_max_wait(MILLISECOND * 300);
+    let followers = start_waiters(&service, short, 100);
+    let results = join_all([crowd, followers].map(JoinSet::join_all)).await;
+    results.into_iter().flatten().for_each(Result::unwrap);
+    assert!(service.now() - ended <= SERVED_WITHIN);
+}
+
+/// The attempts of a crowd time out, and the nodes stay so slow that the limiter holds callers back.
+#[tokio::test(start_paused = true)]
+async fn calls_whose_attempts_have_timed_out_go_before_later_calls() {
+    let service = Service::start(1).await;
+    let call = Call::new(LockKind::Mutex);
+    Arc::clone(&service).call(call).await;
+    service.add_distance(MILLISECOND * 150);
+    let arriving_later = async {
+        service.pause_nodes(MILLISECOND * 150).await;
+        sleep(MILLISECOND * 450).await;
+        service.burst(call, CROWD).await
+    };
+    let (mut later, earlier) = join(arriving_later, service.burst(call, CROWD)).await;
+    assert!(redlock(&service).stats().attempts.no_quorum >= CROWD as u64);
+    let mut all = earlier.iter().chain(&later);
+    assert!(all.all(|call| call.error.is_none()));
+    later.sort_by_key(|call| call.returned);
+    let median = later[CROWD / 2].returned;
+    let overtaken = earlier.iter().filter(|call| call.returned > median).count();
+    assert!(overtaken <= CROWD / 20, "{overtaken}");
+}
