@@ -93,6 +93,12 @@ const OVERLOAD_SHARE: f64 = 0.2;
 /// The time that a slow server takes for each command. A lock takes about eight commands.
 const COMMAND_COST: Range<Duration> = Duration::from_millis(3)..Duration::from_millis(50);
 const BURST_CALLS_MAX: usize = 20;
+/// The share of seeds with a burst of calls during an outage of all servers.
+const OUTAGE_SHARE: f64 = 0.08;
+/// The calls of that burst. Two thirds of them wait, and more than 16 must wait for different locks.
+const OUTAGE_BURST_CALLS: Range<usize> = 36..60;
+/// The length of that outage. A burst waits for a second, so it can end before or after the outage.
+const OUTAGE_DURATION: Range<Duration> = Duration::from_millis(300)..Duration::from_millis(1500);
 /// The share of seeds in which server clocks are stepped ahead. Independently, the same share of
 /// seeds has frozen client machines and server clocks that are set back.
 const CLOCK_FAULTS_SHARE: f64 = 0.3;
@@ -151,6 +157,7 @@ pub(super) fn random_schedule(random: &mut StdRng, size: WorldSize) -> FaultSche
     maybe_add_rolling_restart(&mut independent_rng(size.seed, 8), size, &mut list);
     maybe_add_flushes(&mut independent_rng(size.seed, 36), size, &mut list);
     maybe_add_overload(&mut independent_rng(size.seed, 44), size, &mut list);
+    maybe_add_outage_with_burst(&mut independent_rng(size.seed, 52), size, &mut list);
     let random = &mut StdRng::seed_from_u64(!size.seed);
     maybe_add_clock_steps(random, size, &mut list);
     if random.random_bool(DISTANT_CLIENT_SHARE) {
@@ -248,6 +255,27 @@ fn maybe_add_overload(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault
         let burst = FaultKind::Burst(client, random.random_range(5..=BURST_CALLS_MAX));
         list.push(Fault::immediate(at, Duration::ZERO, burst));
     }
+}
+
+/// In some seeds, kills or pauses all servers, and meanwhile strands many waiters of one client.
+fn maybe_add_outage_with_burst(random: &mut StdRng, size: WorldSize, list: &mut Vec<Fault>) {
+    if !random.random_bool(OUTAGE_SHARE) {
+        return;
+    }
+    let start = size.faults_end.mul_f64(random.random_range(0.3..0.7));
+    let lasts = log_uniform_duration(random, &OUTAGE_DURATION).min(size.faults_end - start);
+    let is_crash = random.random_bool(0.5);
+    for server in 0..size.addresses {
+        let kind = if is_crash {
+            FaultKind::Crash(server, DataLoss::Nothing)
+        } else {
+            FaultKind::PauseServer(server)
+        };
+        Fault::immediate(start, lasts, kind).add_unless_overlapping(list);
+    }
+    let client = random.random_range(0..size.clients);
+    let burst = FaultKind::Burst(client, random.random_range(OUTAGE_BURST_CALLS));
+    list.push(Fault::immediate(start, Duration::ZERO, burst));
 }
 
 /// In some seeds, adds faults that freeze the machines of clients or set the clocks of servers

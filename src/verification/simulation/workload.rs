@@ -131,7 +131,7 @@ pub(super) async fn run_fault_phase(session: &Session<'_>, random: &mut StdRng) 
 /// Requests `calls` locks at once. The bursts of all clients use the same names.
 pub(super) async fn run_burst(session: &Session<'_>, calls: usize) {
     let Session { world, process, .. } = session;
-    join_all((0..calls).map(async |number| {
+    let burst = join_all((0..calls).map(async |number| {
         let kind = world.kinds.all[number % world.kinds.all.len()];
         let terms = AcquireOptions {
             max_wait: BURST_WAIT,
@@ -147,8 +147,19 @@ pub(super) async fn run_burst(session: &Session<'_>, calls: usize) {
                 .oracle
                 .handle_acquire_failed(process, kind, &error.to_string()),
         }
-    }))
-    .await;
+    }));
+    join(burst, count_stranded_burst(session)).await;
+}
+
+/// Counts a burst whose first attempts have stranded many waiters, so that the summary shows
+/// whether the seeds reach that state.
+async fn count_stranded_burst(session: &Session<'_>) {
+    tokio::time::sleep(BURST_WAIT * 3 / 10).await;
+    let queues = &session.redlock.coordinator.queues;
+    if queues.update(|local| local.has_many_stranded()) {
+        let oracle = &session.world.oracle;
+        oracle.with_outcome(|outcome| outcome.add_to_counter("bursts with many stranded heads", 1));
+    }
 }
 
 /// Acquires every lock once, after all faults were healed. The time limits count from the last
