@@ -19,6 +19,7 @@ pub(crate) struct ScriptCall {
     sections: [(usize, usize); 3],
     single_call: Option<SingleCallScript>,
     extra_keys: Option<ExtraKeys>,
+    pub(super) is_always_text: bool,
 }
 
 /// The sections of a script call's arguments, in the order in which they are encoded.
@@ -50,6 +51,7 @@ impl ScriptCall {
             sections: [(0, 0); 3],
             single_call: None,
             extra_keys: None,
+            is_always_text: false,
         }
     }
 
@@ -71,6 +73,12 @@ impl ScriptCall {
     /// Sets the further keys that the script may access.
     pub(super) fn extra_keys(mut self, keys: ExtraKeys) -> Self {
         self.extra_keys = Some(keys);
+        self
+    }
+
+    /// Sends the script's text even if the node has cached it, so that the call never needs a retry.
+    pub(super) fn always_as_text(mut self) -> Self {
+        self.is_always_text = true;
         self
     }
 
@@ -156,6 +164,9 @@ impl ScriptCall {
     }
 
     pub(crate) fn len(&self) -> usize {
+        if self.is_always_text {
+            return self.encoded.len() + self.script.text().len();
+        }
         self.encoded.len()
     }
 }

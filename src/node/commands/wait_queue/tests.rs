@@ -392,3 +392,25 @@ async fn a_cleared_writer_intent_stays_cleared_after_a_script_flush() {
     guard.finish().await.unwrap();
     assert!(!server.has_key("redlock-quorum:intent:job"));
 }
+
+/// An ACL may list our keys one by one, and so lack the crowd key.
+#[tokio::test]
+async fn many_writers_set_their_intents_without_permission_for_the_crowd_key() {
+    let server = Server::start();
+    let redlock = Redlock::connect(server.0.urls()).await.unwrap();
+    redlock.ready(Duration::from_secs(30)).await.unwrap();
+    server.run_command("ACL SETUSER default resetkeys ~other ~redlock-quorum:[^c]*");
+    redlock.coordinator.queues.update(|local| {
+        for writer in 0..40 {
+            let message = QueueMessage::SetIntent(writer, Some(Duration::from_secs(60)));
+            local.messages.push((Resource::named("job"), message));
+        }
+    });
+    let _guard = redlock.lock("other").await.unwrap();
+    let intents = server.run_command("HLEN redlock-quorum:intent:job");
+    assert_eq!(intents.int(), Some(40));
+    let can_check = server.eval("return redis.acl_check_cmd and 1", "other", "");
+    if can_check.int() == Some(1) {
+        assert_eq!(server.run_command("ACL LOG"), Reply::Array(Vec::new()));
+    }
+}
