@@ -27,6 +27,7 @@ parts() {
 deny         1  today sh scripts/deny.sh
 alerts       2  pages sh scripts/alerts.sh
 stores       3  pages sh scripts/stores.sh
+fork         3  code  make fork
 features     4  pages make features
 lowest       4  today sh scripts/lowest.sh
 recovery     5  pages make tool && bash scripts/recovery.sh "${CARGO_TARGET_DIR:-target}/debug/redlock"

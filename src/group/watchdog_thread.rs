@@ -1,7 +1,7 @@
 //! The watchdog thread: one thread for the whole process, with a tokio runtime of its own. It
 //! starts with its first task, and ends after a minute without tasks.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -17,7 +17,6 @@ use crate::types::sync::{Mutex, spawn_thread};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 static INBOX: LazyLock<Mutex<Inbox>> = LazyLock::new(Mutex::default);
-static WAKE: Notify = Notify::const_new();
 
 #[derive(Default)]
 struct Inbox {
@@ -27,6 +26,8 @@ struct Inbox {
     /// reveals a fork: the child does not inherit the thread, and must not renew its parent's
     /// locks.
     pid: Option<u32>,
+    /// New for each thread. After a fork, the old one points into the stack of a thread that is gone.
+    wake: Arc<Notify>,
 }
 
 /// Runs a task on the watchdog thread, and starts the thread if necessary.
@@ -40,6 +41,7 @@ pub(super) fn spawn(task: BoxFuture<'static, ()>) {
         if inbox.pid.take().is_some() {
             inbox.tasks.clear();
         }
+        inbox.wake = Arc::default();
         match spawn_thread(run_thread) {
             Ok(()) => inbox.pid = process,
             Err(error) => {
@@ -48,8 +50,7 @@ pub(super) fn spawn(task: BoxFuture<'static, ()>) {
         }
     }
     inbox.tasks.push(task);
-    drop(inbox);
-    WAKE.notify_one();
+    inbox.wake.notify_one();
 }
 
 fn run_thread() {
@@ -68,12 +69,13 @@ fn run_thread() {
 /// Spawns the tasks of the inbox, until the thread has been idle for long enough.
 async fn spawn_tasks_until_idle() {
     let metrics = Handle::current().metrics();
+    let wake = Arc::clone(&INBOX.lock().wake);
     loop {
         let tasks = std::mem::take(&mut INBOX.lock().tasks);
         for task in tasks {
             tokio::spawn(task);
         }
-        if timeout(IDLE_TIMEOUT, WAKE.notified()).await.is_err() && metrics.num_alive_tasks() == 0 {
+        if timeout(IDLE_TIMEOUT, wake.notified()).await.is_err() && metrics.num_alive_tasks() == 0 {
             let mut inbox = INBOX.lock();
             if inbox.tasks.is_empty() {
                 inbox.pid = None;

@@ -35,7 +35,8 @@ pub(super) async fn resolve_host(host: &str) -> io::Result<Vec<IpAddr>> {
 /// The failure of a connection attempt that has timed out after `limit`, if the lookup of `host` is
 /// still in progress.
 pub(super) fn lookup_timeout(host: &str, limit: Duration) -> Option<NodeFailure> {
-    let is_pending = PENDING_LOOKUPS.lock().get(host)?.answer.borrow().is_none();
+    let key = lookup_key(host);
+    let is_pending = PENDING_LOOKUPS.lock().get(&key)?.answer.borrow().is_none();
     is_pending.then(|| lookup_failure(host, format_args!("took longer than {limit:?}")))
 }
 
@@ -71,7 +72,14 @@ type LookupResult = Result<Vec<IpAddr>, (io::ErrorKind, String)>;
 /// The DNS lookups in progress in this process, by host, so that connection attempts can share
 /// them. A lookup blocks a thread and cannot be cancelled. Without sharing, each attempt would add
 /// a thread while DNS is unresponsive. A [late answer](LATE_ANSWER_LIFETIME) stays a little longer.
-static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<String, Lookup>>> = LazyLock::new(Mutex::default);
+static PENDING_LOOKUPS: LazyLock<Mutex<HashMap<LookupKey, Lookup>>> = LazyLock::new(Mutex::default);
+
+/// A host, and the id of the process. A forked process inherits the lookups, but not their threads.
+type LookupKey = (String, u32);
+
+fn lookup_key(host: &str) -> LookupKey {
+    (host.to_owned(), std::process::id())
+}
 
 /// A lookup that callers share. Each caller has a receiver of the answer while it waits.
 #[derive(Clone, Default)]
@@ -89,17 +97,18 @@ async fn shared_lookup(
 ) -> io::Result<Vec<IpAddr>> {
     let (is_first, mut answer) = {
         let mut under_way = PENDING_LOOKUPS.lock();
-        let lookup = under_way.entry(host.to_owned()).or_default();
+        let lookup = under_way.entry(lookup_key(host)).or_default();
         lookup.callers += 1;
         (lookup.callers == 1, lookup.answer.subscribe())
     };
     if is_first {
-        let look_up = LookupGuard(host.to_owned());
+        let look_up = LookupGuard(lookup_key(host));
         // Use a plain thread, because tokio would panic if the OS refuses to create another one.
         thread::Builder::new()
             .name("look-up".to_owned())
             .spawn(move || {
-                let found = resolve(&look_up.0).map_err(|error| (error.kind(), error.to_string()));
+                let (host, _) = &look_up.0;
+                let found = resolve(host).map_err(|error| (error.kind(), error.to_string()));
                 look_up.finish(found);
             })?;
     }
@@ -115,7 +124,7 @@ async fn shared_lookup(
 }
 
 /// Removes a host's entry from `PENDING_LOOKUPS` on drop, even if the lookup thread fails to start.
-struct LookupGuard(String);
+struct LookupGuard(LookupKey);
 
 impl LookupGuard {
     /// Passes the result to the callers. Blocks the thread while a late answer is kept.

@@ -70,7 +70,8 @@ async fn lookups_of_one_host_do_not_overlap() {
             .await
             .is_err()
     );
-    assert!(!PENDING_LOOKUPS.lock().contains_key("refused.test"));
+    let key = lookup_key("refused.test");
+    assert!(!PENDING_LOOKUPS.lock().contains_key(&key));
 }
 
 /// With a dead name server, every lookup outlasts its connection attempt. The bug: the answer
