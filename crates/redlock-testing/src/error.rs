@@ -152,12 +152,10 @@ pub enum ClusterError {
         reason: String,
     },
 
-    /// The servers' clocks cannot be made adjustable. Install a C compiler (`apt-get install gcc
-    /// libc6-dev`), or start the cluster without adjustable clocks.
-    #[error(
-        "the servers' clocks cannot be made adjustable: {reason}; install a C compiler, or start \
-         the cluster without adjustable clocks"
-    )]
+    /// The servers' clocks cannot be made adjustable. That needs Linux, a C compiler (`apt-get
+    /// install gcc libc6-dev`), and a server that loads a library from `LD_PRELOAD`. Provide what is
+    /// missing, or start the cluster without adjustable clocks.
+    #[error("the servers' clocks cannot be made adjustable: {reason}")]
     ClocksNotAdjustable {
         /// Why the clocks cannot be made adjustable.
         reason: String,

@@ -4,7 +4,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
@@ -273,4 +273,37 @@ fn debug_output_has_no_password() {
     let linked = Linked::new(RemoteNodes::new([url]).unwrap(), 1).unwrap();
     let shown = format!("{builder:?}\n{cluster:?}\n{linked:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
+}
+
+/// Writes a shell script that stands in for the server, and finds the real one in `$server`.
+fn wrap_server(directory: &Path, body: &str) -> PathBuf {
+    let server = "${REDIS_SERVER:-$(command -v redis-server || command -v valkey-server)}";
+    let script = format!("#!/bin/sh\nserver={server}\n{body}\n");
+    // The cluster recognizes the software by its file name.
+    let real = PathBuf::from(std::env::var_os("REDIS_SERVER").unwrap_or_default());
+    let path = directory.join(real.file_name().unwrap_or("server".as_ref()));
+    // If this process wrote the file, a child of another test could inherit it, and keep it busy.
+    let status = Command::new("sh")
+        .args(["-c", r#"printf %s "$0" >"$1" && chmod +x "$1""#, &script])
+        .arg(&path)
+        .status();
+    assert!(status.unwrap().success());
+    path
+}
+
+/// The server maps the clock library, but keeps the machine's time, as on a `noexec` mount.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_cluster_whose_clocks_ignore_a_step_does_not_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = wrap_server(
+        directory.path(),
+        r#"unset REDLOCK_CLOCK; exec "$server" "$@""#,
+    );
+    let builder = LocalCluster::builder().nodes(1).server(server);
+    let error = builder.adjustable_clocks().start().unwrap_err();
+    assert!(
+        error.to_string().contains("did not follow a step"),
+        "{error}"
+    );
 }
