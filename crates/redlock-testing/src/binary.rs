@@ -4,6 +4,7 @@ use std::env;
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use super::error::ClusterError;
 
@@ -13,6 +14,9 @@ const SERVER_ENV_VAR: &str = "REDIS_SERVER";
 
 /// The executables that are searched for on `PATH`, in this order.
 const SERVER_EXECUTABLES: [&str; 2] = ["redis-server", "valkey-server"];
+
+/// The first major and minor version of Redis that protects its cluster bus by default.
+const PROTECTED_BUS_SINCE: [u32; 2] = [8, 12];
 
 /// The kinds of server software that are started and configured differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +44,22 @@ impl Software {
             Self::Kvrocks => &["-c"],
         }
     }
+}
+
+/// Whether the server starts as a cluster member only with TLS on its bus, or with
+/// `cluster-bus-port-protected-mode no`. Most other servers reject that directive.
+pub(super) fn protects_cluster_bus(executable: &Path) -> bool {
+    redis_version(executable).is_some_and(|version| version >= PROTECTED_BUS_SINCE)
+}
+
+/// Returns the major and minor version of Redis, or `None` for other software.
+fn redis_version(executable: &Path) -> Option<[u32; 2]> {
+    let output = Command::new(executable).arg("--version").output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut numbers = text.strip_prefix("Redis server v=")?.split('.');
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some([major, minor])
 }
 
 /// Finds the server executable: `REDIS_SERVER` if it is set, and otherwise `redis-server` or else

@@ -10,7 +10,8 @@ use std::thread;
 
 use redlock_testing::support::eventually_blocking as eventually;
 use redlock_testing::{
-    ClusterError, Data, Durability, Linked, LocalCluster, NodeState, RemoteNodes, Reply,
+    ClusterError, ClusterMode, Data, Durability, Linked, LocalCluster, NodeState, RemoteNodes,
+    Reply,
 };
 use rustix::process::{Pid, test_kill_process};
 
@@ -306,4 +307,28 @@ fn a_cluster_whose_clocks_ignore_a_step_does_not_start() {
         error.to_string().contains("did not follow a step"),
         "{error}"
     );
+}
+
+/// The imitated server prints its configuration of the cluster and exits, so the error quotes it.
+#[test]
+fn the_cluster_bus_is_unprotected_only_for_redis_8_12_and_later() {
+    for (version, expected) in [
+        ("Redis server v=8.2.1", false),
+        ("Redis server v=8.12.0", true),
+        ("Redis server v=10.0.0", true),
+        ("Valkey server v=9.0.0", false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let body = format!(r#"echo {version}; for file; do grep -- ^cluster- "$file"; done"#);
+        let server = wrap_server(directory.path(), &body);
+        let builder = LocalCluster::builder().nodes(1).server(server);
+        let error = builder
+            .cluster_mode(ClusterMode::Alone)
+            .start()
+            .unwrap_err();
+        let text = error.to_string();
+        assert!(text.contains("cluster-enabled yes"), "{text}");
+        let is_unprotected = text.contains("cluster-bus-port-protected-mode no");
+        assert_eq!(is_unprotected, expected, "{text}");
+    }
 }
