@@ -14,6 +14,10 @@ use toml::de::{DeArray, DeTable, DeValue};
 /// quadratic time.
 const COMPARED_BYTES_MAX: usize = 64;
 
+/// The maximum number of reported errors. A file that was named by mistake has an error in every
+/// line.
+pub(super) const ERRORS_MAX: usize = 100;
+
 /// A position in a file: the file's name, a line and a column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
@@ -95,10 +99,11 @@ impl<'a> SourceFile<'a> {
         });
     }
 
-    /// Takes all recorded errors, sorted by position.
+    /// Takes the recorded errors, and returns the first [`ERRORS_MAX`] by position.
     pub(super) fn take_errors(&self) -> Vec<ScenarioError> {
         let mut mistakes = self.errors.take();
         mistakes.sort();
+        mistakes.truncate(ERRORS_MAX);
         mistakes
     }
 }
