@@ -291,6 +291,48 @@ fn a_partition_is_healed_only_when_the_container_runs_with_its_network() {
     assert!(!scene.has("backoff") && !scene.has("too-early"));
 }
 
+/// The arms for a container on the networks `a` and `b`. The file `left-a` exists while it is not on
+/// `a`. `FAILURE` stands for an arm on the action and the network.
+const TWO_NETWORKS: &str = r#"
+network)
+    case $2-$3 in FAILURE ;; disconnect-*) touch left-$3 ;; connect-*) rm left-$3 ;; esac
+    exit ;;
+inspect)
+    case $* in
+        *IPAMConfig*) printf '%s,\n' a b; exit ;;
+        *EndpointID*) for name in a b; do [ -e left-$name ] || echo $name; done; exit ;;
+        *.State.Error*) cat start-error; exit 0 ;;
+    esac ;;
+"#;
+
+#[test]
+fn a_container_keeps_every_network_that_it_can_if_a_step_of_a_partition_fails() {
+    let cut = "fault = [{ nemesis = 'cut-client', at = '0s', for = '100ms' }]";
+    for (failure, is_reported, loses_a) in [
+        ("disconnect-b) echo busy >&2; false", true, false),
+        ("connect-a) echo busy >&2; false", true, true),
+        // Docker 28, for a container that waits for its restart.
+        ("connect-*) rm left-$3; echo busy >&2; false", false, false),
+        // That restart then fails.
+        (
+            "connect-*) rm left-$3; echo busy >start-error; false",
+            true,
+            false,
+        ),
+    ] {
+        let docker = TWO_NETWORKS.replace("FAILURE", failure);
+        let (scene, ended) = chaos_of_containers(cut, &docker, "--instances docker:app");
+        let untested = reports(&ended, 2, &json!({}))["untested"].to_string();
+        assert_eq!(
+            untested.contains("busy"),
+            is_reported,
+            "{failure}: {untested}"
+        );
+        assert_eq!(scene.has("left-a"), loses_a, "{failure}");
+        assert!(!scene.has("left-b"), "{failure}");
+    }
+}
+
 #[test]
 fn a_run_is_inconclusive_if_docker_reports_no_events() {
     let events = "events) echo access denied >&2; exit 1 ;;";
