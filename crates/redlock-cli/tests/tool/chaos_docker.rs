@@ -217,6 +217,7 @@ fn the_error_for_a_container_that_does_not_answer_names_both_causes() {
 const RESTARTING: &str = r#"
 case $* in
     *.Args*) echo redis-server --port $port ;;
+    *OCIRuntime*) exit 1 ;;
     *RestartPolicy*) echo always ;;
     *IPAMConfig*) echo network, ;;
     *GlobalIPv6Address*) echo 127.0.0.1 ;;
@@ -252,6 +253,30 @@ fn a_crash_that_docker_restarts_fails_the_run_and_the_next_output_is_followed() 
     });
     reports(&ended, 1, &expected);
     ended.tells(1, "…exit with 75…");
+}
+
+/// The arms for Podman, whose container crashes, and is briefly `stopped` before its restart.
+const PODMAN: &str = r#"
+inspect)
+    case $* in
+        *OCIRuntime*) exit ;;
+        *'json .State.StartedAt'*) echo 'id "json-time"'; exit ;;
+        *'"stopped"'*) if mkdir polled; then echo undecided; fi; exit ;;
+    esac ;;
+events)
+    case $* in
+        *--since=json-time*.ContainerExitCode*) printf '%s\n' 'died 1 101' 'start 2 <nil>' ;;
+        *) exit 125 ;;
+    esac ;;
+"#;
+
+#[test]
+fn a_crash_that_podman_restarts_fails_the_run() {
+    let check = "until grep -q since instance-0.log; do sleep 0.1; done";
+    let options = format!("--instances docker:app --check '{check}'");
+    let (_scene, ended) = chaos_of_containers("", PODMAN, &options);
+    let crash = "app exited with code 101 at …, and Docker restarted it";
+    reports(&ended, 1, &json!({ "wrong": [crash] }));
 }
 
 /// After the kill, the container crashes and restarts before the tool follows it again.
