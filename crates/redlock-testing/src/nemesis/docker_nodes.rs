@@ -50,8 +50,8 @@ const UNREACHABLE_HINT: &str = "if its redis.conf sets another port, repeat that
 #[derive(Debug)]
 pub struct DockerNodes {
     containers: Vec<Container>,
-    /// Whether this project set up the containers, so that every fault is allowed. The data and
-    /// networks of other containers are never changed.
+    /// Whether this project set up the containers, so that every fault is allowed. Other
+    /// containers are never wiped or disconnected.
     are_ours: bool,
     memory: SavedMemoryLimits,
     /// The network of temporary containers. Dropping it removes them.
@@ -210,8 +210,9 @@ impl DockerNodes {
     /// proxy in front of such a server, its URL begins with `rediss://127.0.0.1`. Clients then need
     /// the name in the server's certificate as their `tls_server_name`.
     ///
-    /// These containers can be killed, restarted and paused. Their data and networks are never
-    /// changed; use [`Linked`](super::super::Linked) to cut them off.
+    /// These containers can be killed, restarted and paused. **A killed server loses its unsaved
+    /// data.** Faults that delete data or change networks are refused; use
+    /// [`Linked`](super::super::Linked) to cut them off.
     ///
     /// # Errors
     ///
