@@ -919,7 +919,7 @@ async fn invalid_lock_names_and_options_are_rejected() {
         (
             mutex().ttl(ms(20_001)),
             "OutOfRange ttl",
-            "20.001s … max_ttl = 20s; held locks are renewed",
+            "20.001s … max_ttl = 20s; held locks are renewed … raise `max_ttl` … granted twice",
         ),
         (
             mutex().ttl(Duration::MAX),

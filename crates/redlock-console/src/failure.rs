@@ -32,9 +32,8 @@ pub enum Failure {
     #[error("{}", format_settings_errors(.0))]
     Settings(Vec<SettingsError>),
     /// The settings are invalid, and one of the errors is a `--ttl` above `max_ttl`.
-    #[error("{}; raise the limit with --max-ttl or `--set max_ttl=...`, and use the same value for \
-         all clients. A lock longer than 20s can be granted twice after one node has lost its \
-         data", format_settings_errors(.0))]
+    #[error("{}. `--max-ttl` sets the limit; use the same value for all clients",
+        format_settings_errors(.0))]
     TtlTooLong(Vec<SettingsError>),
     /// The lock was not acquired.
     #[error("{}", format_lock_error(.0))]

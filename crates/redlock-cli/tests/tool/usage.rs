@@ -46,7 +46,8 @@ fn help_and_version_exit_with_0_and_show_no_password() {
 fn invalid_settings_exit_with_78_and_show_no_password() {
     let node = "redis://127.0.0.1:1";
     let long_value = format!("elect --value {} k", "x".repeat(257));
-    let longer = "…so `ttl` does not have to cover the work…; raise the limit with --max-ttl or `--set max_ttl=...`…";
+    let longer =
+        "…so `ttl` does not have to cover the work…granted twice…. `--max-ttl` sets the limit…";
     for (arguments, nodes, text) in [
         ("run k", "http://u:hunter2@h", "…scheme \"http\"…"),
         ("run k", "redis://a,redis://:hunter2@h:x", "…invalid port…"),
