@@ -30,9 +30,10 @@ pub(crate) fn check(run: &ArgMatches) -> Result<(), String> {
         if keys.iter().any(is_next) && !keys.iter().all(|(_, key)| kind.fits(key)) {
             return Err(format!(
                 "the word after the value of --{} looks like another value, but would become the \
-                 name of a lock; {}, or if it is a KEY, put it right after another KEY",
+                 name of a lock; {}, or if it is a KEY, put it right after another KEY{}",
                 option.replace('_', "-"),
                 kind.remedy(),
+                kind.caution(),
             ));
         }
     }
@@ -86,6 +87,18 @@ impl Kind {
             Self::Node => "join the URLs with commas and without spaces",
             Self::Setting => "repeat --set for each setting",
             Self::Duration => "write a duration without spaces, as in 1h30m",
+        }
+    }
+
+    /// Returns the risk of the remedy, as the last sentence of the message.
+    fn caution(self) -> &'static str {
+        match self {
+            Self::Node => {
+                ". If this line was already in use, it ignored the other nodes, and joining them can \
+                 repeat a finished job: keep only the first value, and then follow \
+                 docs/configuration.md, \"Move locks\""
+            }
+            Self::Setting | Self::Duration => "",
         }
     }
 }
