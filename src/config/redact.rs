@@ -23,7 +23,7 @@ const FILE_ENDINGS: [&str; 4] = [".toml", ".pem", ".crt", ".key"];
 /// and has no sign of a login. Of any other text, only the first word remains.
 pub fn redact_rejected(text: &str) -> String {
     let is_short = text.chars().count() <= WHOLE_CHARS_MAX;
-    let is_file = FILE_ENDINGS.iter().any(|ending| text.ends_with(ending));
+    let is_file = has_file_ending(text) || is_wrapped_path(text);
     let may_have_login = text.contains(['@', '=']) || text.contains("://");
     if (is_short || is_file) && !may_have_login {
         return text.to_owned();
@@ -34,6 +34,18 @@ pub fn redact_rejected(text: &str) -> String {
         // The word does not end like a label, so it may be the password, as in `secret@host`.
         Some(_) => HIDDEN.to_owned(),
     }
+}
+
+/// Whether `text` is a path apart from surrounding quotes or white space, which are then the mistake
+/// that the user must see. Secrets from an environment file get the same wrappings, so a plain word
+/// does not count.
+fn is_wrapped_path(text: &str) -> bool {
+    let bare = text.trim().trim_matches(['"', '\'']);
+    looks_like_path(bare) && (has_file_ending(bare) || bare.contains(['/', '\\']))
+}
+
+fn has_file_ending(text: &str) -> bool {
+    FILE_ENDINGS.iter().any(|ending| text.ends_with(ending))
 }
 
 /// Returns what an error may repeat of the path of a password or key file: all of it or nothing,

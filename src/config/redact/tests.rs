@@ -27,6 +27,20 @@ fn typos_and_paths_stay_whole_and_other_text_keeps_its_first_word() {
 }
 
 #[test]
+fn quotes_and_line_breaks_hide_no_path_and_reveal_no_secret() {
+    for wrapping in ["\"TEXT\"", "'TEXT'", "TEXT\r", "\"TEXT\"\r\n", " TEXT "] {
+        for path in ["/usr/local/bin/nightly-report", "production-locks.toml"] {
+            let wrapped = wrapping.replace("TEXT", path);
+            assert_eq!(redact_rejected(&wrapped), wrapped);
+        }
+        for secret in ["wintry.falcon.seven", "q3Zr/x8Lw/p0Tt5kQe"] {
+            let redacted = redact_rejected(&wrapping.replace("TEXT", secret));
+            assert_eq!(redacted.trim(), HIDDEN, "{wrapping:?}");
+        }
+    }
+}
+
+#[test]
 fn the_path_of_a_secret_is_shown_only_if_it_cannot_be_the_secret() {
     let directory = tempfile::tempdir().unwrap();
     let base = directory.path();

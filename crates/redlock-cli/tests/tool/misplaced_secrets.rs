@@ -30,6 +30,18 @@ const NOTATIONS: [&str; 12] = [
     "-----BEGIN PRIVATE KEY-----\nSECRET/SECRET\n-----END PRIVATE KEY-----",
 ];
 
+/// What an environment file, or an editor on Windows, leaves around a secret or its notation. A secret
+/// with only a line break is absent: `--set` trims it to a plain word, which an error repeats.
+const WRAPPINGS: [&str; 7] = [
+    "\"SECRET\"",
+    "'SECRET'",
+    "\"SECRET\"\r\n",
+    "\"NOTATION\"",
+    "'NOTATION'\r",
+    "NOTATION\r",
+    "NOTATION\n",
+];
+
 /// The number of notations that each argument and setting gets, which keeps the test short.
 const NOTATIONS_PER_PLACE: usize = 3;
 
@@ -66,14 +78,17 @@ impl Search {
         }
     }
 
-    /// Returns the secret in `count` different notations. If `place` names the file of a secret, it
-    /// also gets the bare secret.
+    /// Returns the secret in `count` different notations, and in one wrapping. If `place` names the
+    /// file of a secret, it also gets the bare secret.
     fn texts(&mut self, place: &str, count: usize) -> Vec<String> {
         let first = self.random.index(NOTATIONS.len());
         let notations = NOTATIONS.iter().cycle().skip(first).take(count);
         let mut texts: Vec<_> = notations
             .map(|notation| notation.replace("SECRET", &self.secret))
             .collect();
+        let wrapping = WRAPPINGS[self.random.index(WRAPPINGS.len())];
+        let wrapped = wrapping.replace("SECRET", &self.secret);
+        texts.push(wrapped.replace("NOTATION", &texts[0]));
         let endings = ["password_file", "key_file", "password-file", "tls-key"];
         if endings.iter().any(|ending| place.ends_with(ending)) {
             texts.push(self.secret.clone());
