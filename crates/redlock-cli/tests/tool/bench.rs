@@ -52,5 +52,5 @@ fn bench_without_a_quorum_exits_with_69_and_prints_no_results() {
     let ended = scene.run("bench");
     ended
         .prints(69, "")
-        .tells(69, "…no quorum…start the server.…");
+        .tells(69, "…no quorum…server has no replicas, start it.…");
 }
