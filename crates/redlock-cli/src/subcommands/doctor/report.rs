@@ -114,6 +114,9 @@ fn closing_summary(nodes: &[SurveyedNode], quorum: QuorumStatus) -> String {
         {
             format!("{vote}; locks can fail on the servers that lack commands")
         }
+        _ if nodes.iter().any(SurveyedNode::refuses_writes_of_user) => {
+            format!("{vote}; locking was not tested")
+        }
         0 => format!("{vote}; locking works, but one more node failure would stop it"),
         1 => format!("{vote}; locking works, and tolerates 1 more node failure"),
         losses => format!("{vote}; locking works, and tolerates {losses} more node failures"),
