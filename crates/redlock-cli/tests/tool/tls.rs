@@ -37,13 +37,21 @@ fn an_empty_system_trust_store_is_a_settings_error() {
     assert_eq!(ended.stderr.lines().count(), 1, "{ended:?}");
 }
 
-/// Runs the manual's `openssl` command as printed, and with the constraint that is OpenSSL's default.
+/// Runs the manual's `openssl` command as printed, with the constraint that is OpenSSL's default, and
+/// with the algorithms that ring lacks.
 #[test]
 fn self_signed_certificate_is_accepted_only_if_it_is_not_marked_as_a_ca() {
     let manual = include_str!("../../../../docs/connecting.md");
     let reissue = named_block(manual, "self-signed");
     let as_ca = reissue.replace("CA:FALSE", "CA:TRUE");
-    for (command, code, message) in [(&*as_ca, 69, "…CA:FALSE…"), (reissue, 0, "")] {
+    let p521 = reissue.replace("rsa:2048", "ec -pkeyopt ec_paramgen_curve:P-521");
+    let sha512 = reissue.replace("rsa:2048", "ec -pkeyopt ec_paramgen_curve:P-256 -sha512");
+    for (command, code, message) in [
+        (&*as_ca, 69, "…CA:FALSE…"),
+        (&p521, 69, "…P-521…"),
+        (&sha512, 69, "…ECDSA with SHA-512…"),
+        (reissue, 0, ""),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         Ended::of(shell(command).current_dir(&directory)).ends(0);
         let certificate = directory.path().join("server.pem");
