@@ -6,6 +6,12 @@ use redlock_console::{Exit, Failure, Report};
 /// All pages, as `build.rs` has listed them.
 const PAGES: &[Page] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
+/// The built-in scenarios of `redlock chaos`, which the manual tells its readers to copy.
+#[cfg(feature = "lab")]
+const SCENARIOS: &[(&str, &str)] = &redlock_lab::BUILT_IN_SCENARIOS;
+#[cfg(not(feature = "lab"))]
+const SCENARIOS: &[(&str, &str)] = &[];
+
 /// Print a page of the manual, or one of its sections
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = "\
@@ -14,9 +20,10 @@ Examples:
   redlock docs operations | less             # a page
   redlock docs operations restart            # a section
   redlock docs docs/operations.md \"Restart\"  # as a message spells it
-  redlock docs docs/nodes.md#persistence")]
+  redlock docs docs/nodes.md#persistence
+  redlock docs minority-down > mine.toml     # a built-in scenario of `redlock chaos`")]
 pub(crate) struct Args {
-    /// The page, by its name or its path. Without it, the pages are listed.
+    /// The page or built-in scenario, by its name or its path. Without it, the pages are listed.
     page: Option<String>,
     /// The heading of a section, which is printed with its subsections.
     section: Vec<String>,
@@ -44,7 +51,7 @@ fn list_pages() -> String {
     table.render(Medium::of_stdout())
 }
 
-/// Returns a page, or its section if `reference` or `heading` names one.
+/// Returns a page, its section if `reference` or `heading` names one, or else a scenario.
 ///
 /// # Errors
 ///
@@ -58,8 +65,7 @@ fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
     let path = path.trim_end_matches(['.', ';', ':', ')']).to_lowercase();
     let mut pages = PAGES.iter();
     let Some(page) = pages.find(|page| page.name().eq_ignore_ascii_case(name_of(&path))) else {
-        let names = PAGES.iter().map(Page::name);
-        return Err(list("there is no such page; the pages are:", names));
+        return find_scenario(name_of(&path));
     };
     if anchor.is_empty() {
         return Ok(page.text);
@@ -73,6 +79,25 @@ fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
         let headings = headings.iter().map(|heading| heading.text);
         list(&format!("{name} has no such section; it has:"), headings)
     })
+}
+
+/// Returns the built-in scenario with this name or file name.
+///
+/// # Errors
+///
+/// A message that lists the pages and the scenarios.
+fn find_scenario(file: &str) -> Result<&'static str, String> {
+    let wanted = file.strip_suffix(".toml").unwrap_or(file);
+    if let Some((_, text)) = SCENARIOS.iter().find(|(name, _)| *name == wanted) {
+        return Ok(text);
+    }
+    let pages = PAGES.iter().map(Page::name);
+    let mut choices = list("there is no such page; the pages are:", pages);
+    if !SCENARIOS.is_empty() {
+        let names = SCENARIOS.iter().map(|(name, _)| *name);
+        choices += &list("\nThe built-in scenarios are:", names);
+    }
+    Err(choices)
 }
 
 fn list<'a>(introduction: &str, items: impl Iterator<Item = &'a str>) -> String {

@@ -52,6 +52,17 @@ fn the_pages_are_listed_and_an_unknown_name_lists_what_there_is() {
 }
 
 #[test]
+fn a_built_in_scenario_is_printed_by_its_name_or_its_link() {
+    let file = include_str!("../../../redlock-lab/src/chaos/scenarios/service.toml");
+    let directory = "../crates/redlock-lab/src/chaos/scenarios";
+    for name in ["service", &format!("{directory}/service.toml")] {
+        let ended = run(&format!("redlock docs {name}"));
+        assert_eq!(ended.quietly(0).stdout, file, "{name}");
+    }
+    run(&format!("redlock docs {directory}")).tells(64, "…scenarios are:…\n  service\n…");
+}
+
+#[test]
 fn the_help_and_a_doctor_that_names_a_page_say_once_how_to_read_it() {
     let count = |ended: Ended| ended.stdout.matches("redlock docs PAGE").count();
     assert_eq!(count(run("redlock --help")), 1);
