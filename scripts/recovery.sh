@@ -78,8 +78,14 @@ move_locks() {
 }
 
 lose_most_nodes() {
+    local section="Most nodes are lost" init locks
     kill_servers b c
-    add_servers d e
+    start_server d
+    start_server e
+    init=$(inline_code operations "$section" "redlock init" | sed -e "s|redis://d|$(url d)|" -e "s|redis://e|$(url e)|")
+    REDLOCK_QUORUM=4 eval "$init" >/dev/null || fail "the new servers cannot be initialized with a quorum in the settings"
+    locks=$(run_inline_code operations "$section" "redlock list" 2>&1) || true
+    [[ $locks == *"the holders of "*nightly*" are unknown"* ]] || fail "the old node list does not name a long lock: $locks"
     configure a d e
     redlock run --wait 1m job -- true || fail "the survivor and two new nodes grant no lock"
 
