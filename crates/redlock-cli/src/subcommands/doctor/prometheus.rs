@@ -67,7 +67,7 @@ pub(super) fn as_gauges(
     for (name, help, value) in [
         (
             "quorum_met",
-            "1 if this host can acquire locks, otherwise 0",
+            "1 if a quorum of nodes votes and this host's clock is close enough to theirs, otherwise 0",
             usize::from(quorum.can_lock()),
         ),
         (
