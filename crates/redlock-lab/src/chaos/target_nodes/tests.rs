@@ -24,3 +24,19 @@ fn a_node_index_in_an_error_is_replaced_with_the_node_name() {
     );
     assert_eq!(named("docker is not there"), "docker is not there");
 }
+
+/// A user's containers refuse only the kill that deletes data, and "skipped: kill" would tell the
+/// user that no server is killed.
+#[test]
+fn a_skipped_kill_that_deletes_data_is_told_apart_from_other_kills() {
+    let cluster = LocalCluster::builder().nodes(1).start().unwrap();
+    let source = NodeSource::Urls(vec![cluster.node_url(0)]);
+    let mut scenario = Scenario::of_text(
+        "about = 'x'\nduration = '2s'\n[random]\nevery = '1s'\n\
+         fault = [{ nemesis = 'kill', data = 'lost', for = '1s' }]",
+    );
+    let targets = Targets::open(&source, &scenario, InstanceRoute::Proxied).unwrap();
+    let skipped = targets.remove_unsupported_faults(&mut scenario).unwrap();
+    let expected = "kill with data = \"lost\": ";
+    assert!(skipped[0].starts_with(expected), "{skipped:?}");
+}
