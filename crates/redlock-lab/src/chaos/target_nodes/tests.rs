@@ -4,9 +4,8 @@ use super::*;
 #[test]
 fn a_node_index_in_an_error_is_replaced_with_the_node_name() {
     let text = "about = \"x\"\nduration = \"2s\"\n";
-    let urls = ["redis://10.0.0.1", "redis://10.0.0.2:7000"]
-        .map(str::to_owned)
-        .to_vec();
+    let cluster = LocalCluster::builder().nodes(2).start().unwrap();
+    let urls = vec![cluster.node_url(0), cluster.node_url(1)];
     let targets = Targets::open(
         &NodeSource::Urls(urls),
         &Scenario::of_text(text),
@@ -16,7 +15,7 @@ fn a_node_index_in_an_error_is_replaced_with_the_node_name() {
     let named = |error: &str| targets.with_node_name(error.to_owned());
     assert_eq!(
         named("node 1 refused EVAL: NOPERM"),
-        "10.0.0.2:7000 refused EVAL: NOPERM"
+        format!("127.0.0.1:{} refused EVAL: NOPERM", cluster.port(1))
     );
     assert_eq!(
         named("node 7 refused EVAL: NOPERM"),
