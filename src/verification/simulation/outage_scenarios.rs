@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use redlock_sim::Data;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::fleet_scenarios::Fleet;
 use super::locks::{self, LockKind};
@@ -81,11 +81,13 @@ async fn ten_times_the_waiters_make_at_most_twice_the_attempts() {
     }
 }
 
-/// The crowd times out, and leaves a candidate that has counted on its retries. The only other
-/// caller pauses for longer than the outage lasts.
+/// The crowd times out, and leaves a candidate that has counted on its retries. Of the two other
+/// callers, one is not polled, and one pauses for longer than the outage lasts.
 #[tokio::test(start_paused = true)]
 async fn a_candidate_that_outlasts_a_crowd_leads_soon_after_the_outage() {
     let service = start_outage().await;
+    let mut unpolled = redlock(&service).lock("kept");
+    timeout(SECOND, &mut unpolled).await.unwrap_err();
     let call = Call::new(LockKind::Mutex).with_max_wait(SECOND * 2);
     let _crowd = start_waiters(&service, call, CROWD);
     sleep(SECOND / 2).await;

@@ -218,26 +218,26 @@ impl<W: Clone, E> WaitQueues<W, E> {
     /// Handles a round of an attempt that has ended `now`.
     pub fn handle_round(&mut self, round: RoundReport, now: Moment, random: impl FnOnce() -> u64) {
         self.limiter.handle_round(round, now, random);
-        for resource in self.stranded.handle_round(round, now) {
-            self.wake_stranded(&resource);
-        }
+        let batch = self.stranded.handle_round(round, now);
+        self.wake_stranded(&batch);
     }
 
     // Stranded heads
 
     pub(super) fn leave_stranded(&mut self, waiter: &mut Stranding) {
-        if let Some(resource) = self.stranded.leave(waiter) {
-            self.wake_stranded(&resource);
-        }
+        let batch = self.stranded.leave(waiter);
+        self.wake_stranded(&batch);
     }
 
-    /// Ends the sleep of a head. Its first follower checks that its future gets polled.
-    fn wake_stranded(&mut self, resource: &Resource) {
-        if let Some(queue) = self.queues.get_mut(resource)
-            && !queue.head_state.is_attempting()
-        {
-            self.woken.extend(queue.head_waker());
-            self.woken.extend(queue.handle_head_woken());
+    /// Ends the sleeps of these heads. The first follower of each checks that its future gets polled.
+    pub(super) fn wake_stranded(&mut self, batch: &[Resource]) {
+        for resource in batch {
+            if let Some(queue) = self.queues.get_mut(resource)
+                && !queue.head_state.is_attempting()
+            {
+                self.woken.extend(queue.head_waker());
+                self.woken.extend(queue.handle_head_woken());
+            }
         }
     }
 

@@ -8,8 +8,8 @@
 //! - The more heads are stranded, the longer each one sleeps. Their total rate of attempts is thus
 //!   constant, until the sleeps reach [`POLL_MAX`].
 //! - Each round that a quorum answers wakes a batch of them, whose own rounds wake the next batch.
-//! - A head that leaves wakes another one, which chooses its sleep anew. Otherwise the last few of a
-//!   crowd would sleep as if the crowd were still retrying for them.
+//! - Whenever half of the heads are gone, a batch is woken too, and chooses its sleeps again. Otherwise
+//!   the last few of a crowd would sleep as if the crowd were still retrying for them.
 //!
 //! This is not a job for the [attempt limiter](super::limiter), which protects slow nodes, and holds
 //! back every kind of call. An attempt without connections costs the nodes nothing, and tells its
@@ -42,6 +42,8 @@ const BATCH: usize = 256;
 pub(super) struct StrandedHeads {
     heads: BTreeMap<HeadKey, Resource>,
     batch_woken_at: Moment,
+    /// The largest number of heads since it has last halved.
+    peak: usize,
     last_number: u64,
 }
 
@@ -85,6 +87,7 @@ impl StrandedHeads {
             (deadline, self.last_number)
         });
         self.heads.insert(key, resource.clone());
+        self.peak = self.peak.max(self.heads.len());
         let sleep = random_duration_up_to(self.longest_sleep(), random).min(POLL_MAX);
         // Wake in time for a last whole attempt, so that the caller gets a recent error.
         let last_at = deadline.saturating_sub(terms.node_timeout * ROUNDS_PER_ATTEMPT);
@@ -107,15 +110,28 @@ impl StrandedHeads {
             return Vec::new();
         }
         self.batch_woken_at = now;
-        let batch = std::iter::from_fn(|| self.heads.pop_first()).take(BATCH);
-        batch.map(|(_, resource)| resource).collect()
+        self.take_batch()
     }
 
-    /// Removes a waiter whose wait has ended. Returns the head to wake, also if the waiter was in a
-    /// batch: it may have been cancelled before its round could wake the next batch.
-    pub(super) fn leave(&mut self, waiter: &mut Stranding) -> Option<Resource> {
-        self.heads.remove(&waiter.key.take()?);
-        self.heads.values().next().cloned()
+    /// Removes a waiter. Returns the heads to wake, also if the waiter was in a batch: it may have
+    /// been cancelled before its round could wake the next batch.
+    pub(super) fn leave(&mut self, waiter: &mut Stranding) -> Vec<Resource> {
+        let Some(key) = waiter.key.take() else {
+            return Vec::new();
+        };
+        self.heads.remove(&key);
+        if self.heads.len() > self.peak / 2 {
+            return Vec::new();
+        }
+        let batch = self.take_batch();
+        self.peak = self.heads.len();
+        batch
+    }
+
+    /// Removes and returns the most urgent heads.
+    pub(super) fn take_batch(&mut self) -> Vec<Resource> {
+        let batch = std::iter::from_fn(|| self.heads.pop_first()).take(BATCH);
+        batch.map(|(_, resource)| resource).collect()
     }
 }
 

@@ -68,13 +68,22 @@ fn each_answered_round_trip_wakes_one_batch_of_the_most_urgent_heads() {
 }
 
 #[test]
-fn a_head_that_leaves_wakes_another_even_from_a_batch() {
+fn a_batch_is_woken_whenever_half_of_the_heads_are_gone() {
     let mut heads = StrandedHeads::default();
-    let mut last = strand(&mut heads, 60_000);
+    let mut waiters = crowd(&mut heads, 1000);
+    let woken = waiters.iter_mut().rev().map(|one| heads.leave(one).len());
+    let batches = Vec::from_iter((1..).zip(woken).filter(|(_, woken)| *woken > 0));
+    // The first batch leaves 244 heads, and the 122 that remain of these are the second.
+    assert_eq!(batches, [(500, BATCH), (622, 122)]);
+    assert!(waiters.iter().all(Stranding::is_idle));
+}
+
+#[test]
+fn a_head_that_leaves_from_a_batch_wakes_the_rest() {
+    let mut heads = StrandedHeads::default();
+    strand(&mut heads, 60_000);
     let mut waiters = crowd(&mut heads, BATCH);
     heads.handle_round(round(5, Some(10)), at(10));
-    assert_eq!(heads.leave(&mut Stranding::default()), None);
-    assert_eq!(heads.leave(&mut waiters[0]), Some(Resource::named("60000")));
-    assert_eq!(heads.leave(&mut last), None);
-    assert!(last.is_idle());
+    assert_eq!(heads.leave(&mut Stranding::default()), []);
+    assert_eq!(heads.leave(&mut waiters[0]), [Resource::named("60000")]);
 }
