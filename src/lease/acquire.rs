@@ -191,7 +191,11 @@ fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) ->
     if let LockError::NoQuorum { votes, .. } = error
         && !votes.failures().any(is_early)
     {
-        return RetryableFailure::Outage(error.quarantine().unwrap_or_default());
+        let quarantined = error.quarantine().unwrap_or_default();
+        if votes.may_grant_other_claims() {
+            return RetryableFailure::Refused(quarantined);
+        }
+        return RetryableFailure::Outage(quarantined);
     }
     RetryableFailure::CutShort
 }

@@ -100,6 +100,35 @@ async fn a_candidate_that_outlasts_a_crowd_leads_soon_after_the_outage() {
     assert!(service.now() - ended <= SERVED_WITHIN);
 }
 
+/// The nodes are full at first, and then refuse the crowd for lack of a permission. So only the
+/// candidate's own attempt can get a quorum.
+#[tokio::test(start_paused = true)]
+async fn a_candidate_beside_a_refused_crowd_leads_soon_after_the_outage() {
+    let service = Service::start(1).await;
+    for server in service.fleet.network.servers() {
+        server.with(|server| server.set_full(true));
+    }
+    let _crowd = start_waiters(&service, Call::new(LockKind::Multi), CROWD);
+    sleep(SECOND).await;
+    let election = redlock(&service).election("leader").unwrap();
+    let ending = async {
+        sleep(SECOND * 2).await;
+        for server in service.fleet.network.servers() {
+            server.with(|server| {
+                server.set_full(false);
+                for user in server.settings_mut().users.values_mut() {
+                    user.denied.insert("exists".to_owned());
+                }
+            });
+        }
+        service.now()
+    };
+    let (leadership, ended) = join(election.campaign(), ending).await;
+    let _leadership = leadership.unwrap();
+    assert!(service.now() - ended <= SERVED_WITHIN);
+    assert_eq!(redlock(&service).stats().attempts.won, 1);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crowd_and_short_calls_behind_it_are_served_soon_after_the_outage() {
     let service = start_outage().await;

@@ -229,8 +229,15 @@ impl<W: Clone, E> WaitQueues<W, E> {
         self.wake_stranded(&batch);
     }
 
+    /// Handles a head whose claim the nodes have refused, although they may grant others.
+    pub(super) fn handle_claim_refused(&mut self, waiter: &mut Stranding) {
+        self.leave_stranded(waiter);
+        let batch = self.stranded.take_batch();
+        self.wake_stranded(&batch);
+    }
+
     /// Ends the sleeps of these heads. The first follower of each checks that its future gets polled.
-    pub(super) fn wake_stranded(&mut self, batch: &[Resource]) {
+    fn wake_stranded(&mut self, batch: &[Resource]) {
         for resource in batch {
             if let Some(queue) = self.queues.get_mut(resource)
                 && !queue.head_state.is_attempting()

@@ -11,6 +11,9 @@
 //! - Whenever half of the heads are gone, a batch is woken too, and chooses its sleeps again. Otherwise
 //!   the last few of a crowd would sleep as if the crowd were still retrying for them.
 //!
+//! A head whose claim the nodes refuse, as with an ACL, is not stranded, because its retries would
+//! not find the end of an outage. The refusal shows that the nodes reply, and so wakes a batch.
+//!
 //! This is not a job for the [attempt limiter](super::limiter), which protects slow nodes, and holds
 //! back every kind of call. An attempt without connections costs the nodes nothing, and tells its
 //! caller at once what is wrong. If the limiter paused such attempts, a try would have to wait, and
