@@ -126,9 +126,9 @@ impl StrandedHeads {
         if self.heads.len() > self.peak / 2 {
             return Vec::new();
         }
-        let batch = self.take_batch();
+        // The batch still counts, because its heads may be about to leave too.
         self.peak = self.heads.len();
-        batch
+        self.take_batch()
     }
 
     /// Removes and returns the most urgent heads.

@@ -67,15 +67,19 @@ fn each_answered_round_trip_wakes_one_batch_of_the_most_urgent_heads() {
     assert_eq!(heads.handle_round(round(10, Some(15)), at(15)).len(), 1);
 }
 
+/// The whole crowd times out at once, so that its woken heads leave without another attempt.
 #[test]
-fn a_batch_is_woken_whenever_half_of_the_heads_are_gone() {
-    let mut heads = StrandedHeads::default();
-    let mut waiters = crowd(&mut heads, 1000);
-    let woken = waiters.iter_mut().rev().map(|one| heads.leave(one).len());
-    let batches = Vec::from_iter((1..).zip(woken).filter(|(_, woken)| *woken > 0));
-    // The first batch leaves 244 heads, and the 122 that remain of these are the second.
-    assert_eq!(batches, [(500, BATCH), (622, 122)]);
-    assert!(waiters.iter().all(Stranding::is_idle));
+fn a_crowd_of_any_size_that_leaves_wakes_the_last_head_with_few_batches() {
+    for count in 1..=4 * BATCH + 8 {
+        let mut heads = StrandedHeads::default();
+        strand(&mut heads, 60_000);
+        let mut waiters = crowd(&mut heads, count);
+        let mut batches = Vec::from_iter(waiters.iter_mut().map(|one| heads.leave(one)));
+        batches.retain(|batch| !batch.is_empty());
+        assert!((1..=3).contains(&batches.len()), "{count}");
+        let last_woken = batches.concat().pop();
+        assert_eq!(last_woken, Some(Resource::named("60000")), "{count}");
+    }
 }
 
 #[test]
