@@ -62,8 +62,8 @@ tests:
   - name: nodes that keep stalling, rare failures, and an outage of five minutes
     interval: 1m
     input_series:
-      - { series: 'redlock_attempts_total{outcome="no quorum", instance="stalls"}', values: 0+12x12 }
-      - { series: 'redlock_attempts_total{outcome="won", instance="stalls"}', values: 0+88x12 }
+      - { series: 'redlock_attempts_total{outcome="no quorum", instance="stalls"}', values: 0+3x12 }
+      - { series: 'redlock_attempts_total{outcome="won", instance="stalls"}', values: 0+97x12 }
       - { series: 'redlock_attempts_total{outcome="no quorum", instance="rare"}', values: 0+1x12 }
       - { series: 'redlock_attempts_total{outcome="contended", instance="rare"}', values: 0+99x12 }
       - { series: 'redlock_attempts_total{outcome="no quorum", instance="outage"}', values: 0x6 100+100x4 500 }
@@ -72,7 +72,7 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, outcome: no quorum, instance: stalls }
-            exp_annotations: { summary: "On stalls, 12% of the lock attempts get no quorum" }
+            exp_annotations: { summary: "On stalls, 3% of the lock attempts get no quorum" }
 
   - name: one node is lost, and then another one
     interval: 1m
