@@ -182,6 +182,12 @@ impl Pair {
         self.simulated.receive(*simulated, &bytes, self.now);
         let said = self.simulated.take_output(*simulated);
         let ours = until(&mut said.as_slice(), &mark);
+        // Valkey 8.0.1 refuses an UNSUBSCRIBE without subscriptions, which the library never sends.
+        if matches!(&expected[..], [Reply::Error(text)] if text.starts_with("NOSUB ")) {
+            let remaining = ours.last().and_then(|push| push.items().pop());
+            assert_eq!(remaining, Some(&Reply::Int(0)), "{context}");
+            return;
+        }
         // Fields, options and scanned keys come in any order.
         let size = match request.iter().find(|word| UNORDERED.contains(&&word[..])) {
             Some(word) if word == b"SCAN" => Some(1),
