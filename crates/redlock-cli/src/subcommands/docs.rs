@@ -21,7 +21,7 @@ Examples:
   redlock docs operations restart            # a section
   redlock docs docs/operations.md \"Restart\"  # as a message spells it
   redlock docs docs/nodes.md#persistence
-  redlock docs minority-down > mine.toml     # a built-in scenario of `redlock chaos`")]
+  redlock docs service > service.toml        # a chaos scenario")]
 pub(crate) struct Args {
     /// The page or built-in scenario, by its name or its path. Without it, the pages are listed.
     page: Option<String>,
