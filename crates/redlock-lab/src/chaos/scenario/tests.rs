@@ -148,7 +148,8 @@ fn only_the_first_errors_of_a_wrong_file_are_reported() {
     for rest in ["INFO started", "= 1"] {
         let text = String::from_iter((0..1000).map(|line| format!("line{line} {rest}\n")));
         let errors = parse_scenario("test", "t.log", &text, &Overrides::default()).unwrap_err();
-        assert_eq!(errors.len(), toml_reader::ERRORS_MAX);
+        assert_eq!(errors.len(), toml_reader::ERRORS_MAX + 1);
+        assert!(errors[100].to_string().contains("stopped after 100 errors"));
         assert!(errors[0].to_string().starts_with("t.log:1:"));
     }
 }

@@ -99,11 +99,16 @@ impl<'a> SourceFile<'a> {
         });
     }
 
-    /// Takes the recorded errors, and returns the first [`ERRORS_MAX`] by position.
+    /// Takes the recorded errors, and returns the first [`ERRORS_MAX`] by position, and a note if there
+    /// are more.
     pub(super) fn take_errors(&self) -> Vec<ScenarioError> {
         let mut mistakes = self.errors.take();
         mistakes.sort();
-        mistakes.truncate(ERRORS_MAX);
+        mistakes.truncate(ERRORS_MAX + 1);
+        if let Some(first_omitted) = mistakes.get_mut(ERRORS_MAX) {
+            first_omitted.text =
+                format!("stopped after {ERRORS_MAX} errors; is this a scenario file?");
+        }
         mistakes
     }
 }
