@@ -13,6 +13,7 @@ const DURATION_OPTIONS: [&str; 5] = ["wait", "hold_at_least", "ttl", "max_ttl", 
 #[derive(Clone, Copy)]
 enum Kind {
     Node,
+    NextNode,
     Setting,
     Duration,
 }
@@ -48,8 +49,10 @@ fn option_values(run: &ArgMatches) -> Vec<(usize, &'static str, Kind)> {
         values.push((position, "node", Kind::Node));
     }
     for (position, assignment) in words_of(run, "set") {
-        if matches!(setting_of(&assignment), Some("nodes" | "next_nodes")) {
-            values.push((position, "set", Kind::Node));
+        match setting_of(&assignment) {
+            Some("nodes") => values.push((position, "set", Kind::Node)),
+            Some("next_nodes") => values.push((position, "set", Kind::NextNode)),
+            Some(_) | None => {}
         }
         values.push((position, "set", Kind::Setting));
     }
@@ -75,7 +78,9 @@ fn setting_of(assignment: &str) -> Option<&str> {
 impl Kind {
     fn fits(self, word: &str) -> bool {
         match self {
-            Self::Node => word == "," || has_node_scheme(word.trim_start_matches(',')),
+            Self::Node | Self::NextNode => {
+                word == "," || has_node_scheme(word.trim_start_matches(','))
+            }
             Self::Setting => Setting::all().any(|one| setting_of(word) == Some(one.name())),
             // Only zero is a duration without a unit.
             Self::Duration => word != "0" && humantime::parse_duration(word).is_ok(),
@@ -84,7 +89,7 @@ impl Kind {
 
     fn remedy(self) -> &'static str {
         match self {
-            Self::Node => "join the URLs with commas and without spaces",
+            Self::Node | Self::NextNode => "join the URLs with commas and without spaces",
             Self::Setting => "repeat --set for each setting",
             Self::Duration => "write a duration without spaces, as in 1h30m",
         }
@@ -98,7 +103,7 @@ impl Kind {
                  repeat a finished job: keep only the first value, and then follow \
                  docs/configuration.md, \"Move locks\""
             }
-            Self::Setting | Self::Duration => "",
+            Self::NextNode | Self::Setting | Self::Duration => "",
         }
     }
 }

@@ -32,7 +32,7 @@ fn a_key_that_could_be_a_second_value_is_refused_and_not_repeated() {
     ] {
         let error = error_of(line).unwrap_or_default();
         assert!(error.contains(remedy), "{line}: {error}");
-        let changes_nodes = remedy == "with commas";
+        let changes_nodes = remedy == "with commas" && !line.contains("next_nodes");
         assert_eq!(error.contains("Move locks"), changes_nodes, "{line}");
         assert!(!error.contains("secret"), "{line}: {error}");
     }
