@@ -37,11 +37,18 @@ pub fn redact_rejected(text: &str) -> String {
 }
 
 /// Whether `text` is a path apart from surrounding quotes or white space, which are then the mistake
-/// that the user must see. Secrets from an environment file get the same wrappings, so a plain word
-/// does not count.
+/// that the user must see. Secrets from an environment file get the same wrappings, and can contain
+/// a slash. So the text must begin or end like a path.
 fn is_wrapped_path(text: &str) -> bool {
     let bare = text.trim().trim_matches(['"', '\'']);
-    looks_like_path(bare) && (has_file_ending(bare) || bare.contains(['/', '\\']))
+    let is_anchored = ["/", "./", "../", "~/"]
+        .iter()
+        .any(|start| bare.starts_with(start));
+    looks_like_path(bare) && (is_anchored || has_drive(bare) || has_file_ending(bare))
+}
+
+fn has_drive(text: &str) -> bool {
+    text.get(1..3) == Some(r":\")
 }
 
 fn has_file_ending(text: &str) -> bool {
@@ -75,10 +82,9 @@ fn looks_like_path(text: &str) -> bool {
 
 /// Returns the offset and value of the first character that belongs to no plain name or path.
 fn end_of_first_word(text: &str) -> Option<(usize, char)> {
-    let has_drive = text.get(1..3) == Some(r":\");
     text.char_indices().find(|&(at, character)| {
         let is_plain = character.is_alphanumeric() || r"-_./\~".contains(character);
-        !(is_plain || has_drive && at == 1)
+        !(is_plain || at == 1 && has_drive(text))
     })
 }
 

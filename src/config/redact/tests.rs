@@ -33,7 +33,11 @@ fn quotes_and_line_breaks_hide_no_path_and_reveal_no_secret() {
             let wrapped = wrapping.replace("TEXT", path);
             assert_eq!(redact_rejected(&wrapped), wrapped);
         }
-        for secret in ["wintry.falcon.seven", "q3Zr/x8Lw/p0Tt5kQe"] {
+        for secret in [
+            "wintry.falcon.seven",
+            "wintry/falcon/seven",
+            "/q3Zr/x8Lw/p0Tt5kQe",
+        ] {
             let redacted = redact_rejected(&wrapping.replace("TEXT", secret));
             assert_eq!(redacted.trim(), HIDDEN, "{wrapping:?}");
         }
