@@ -1,7 +1,7 @@
 #!/usr/bin/env perl
 # Runs a command with a time limit. Replaces GNU timeout, which macOS does not have.
 #
-#   scripts/timeout.pl MINUTES COMMAND...
+#   scripts/timeout.pl MINUTES COMMAND...      0 minutes mean no limit
 #
 # At the limit, and when this script gets a signal, the command's process group gets SIGTERM, and later SIGKILL. The exit
 # code is that of the command, or 124 after the limit.
