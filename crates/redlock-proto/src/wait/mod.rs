@@ -1,6 +1,7 @@
 //! The wait protocol, without IO: the wait queues of a process, the choice of queue nodes, when a
 //! waiter polls or retries, and the limits on attempts under overload and during an outage.
 
+pub(crate) mod attempt;
 pub(crate) mod backoff;
 mod head;
 pub(crate) mod limiter;
