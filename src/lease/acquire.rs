@@ -10,6 +10,7 @@ use super::attempt::{LockRequest, TokenLabel, attempt};
 use super::denials::{AttemptFailure, is_permanent, resource_to_wait_for, with_holder};
 use super::shared_lease::SharedLease;
 use super::{Coordinator, renewer};
+use crate::config::Settings;
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::protocol::{
     Attempt, RetryableFailure, RoundFailure, SleepWatch, Strategy, TryAttempt, WaitMode, WaitStep,
@@ -122,7 +123,7 @@ async fn wait_and_acquire(
                     if !is_once {
                         warn_of_quarantine(coordinator, &error, now.until(terms.deadline));
                     }
-                    let cause = classify_failure(request.claim, &error, node_timeout);
+                    let cause = classify_failure(request.claim, &error, coordinator.settings());
                     if let Err(error) = waiter.handle_failed(how, cause, error) {
                         return Err(AttemptFailure { error, retry });
                     }
@@ -179,23 +180,25 @@ fn give_up_error(coordinator: &Coordinator, claim: &Claim, waiter: &Waiter<'_>) 
 }
 
 /// Classifies a retryable error for the wait state machine.
-fn classify_failure(claim: &Claim, error: &LockError, node_timeout: Duration) -> RetryableFailure {
+fn classify_failure(claim: &Claim, error: &LockError, settings: &Settings) -> RetryableFailure {
     if let LockError::Contended { votes, .. } = error {
         return RetryableFailure::Contended {
             taken: resource_to_wait_for(claim, error),
             is_split: votes.denials().count() < votes.iter().count(),
         };
     }
+    let node_timeout = settings.node_timeout();
     let is_early =
         |(_, failure)| matches!(failure, &NodeFailure::NoAnswer { after } if after < node_timeout);
     if let LockError::NoQuorum { votes, .. } = error
         && !votes.failures().any(is_early)
     {
-        let quarantined = error.quarantine().unwrap_or_default();
-        if votes.may_grant_other_claims() {
-            return RetryableFailure::Refused(quarantined);
-        }
-        return RetryableFailure::Outage(quarantined);
+        return RetryableFailure::without_quorum(
+            settings.quorum,
+            votes.failed_nodes(|_| true),
+            votes.failed_nodes(NodeFailure::may_depend_on_claim),
+            error.quarantine().unwrap_or_default(),
+        );
     }
     RetryableFailure::CutShort
 }

@@ -111,16 +111,9 @@ fn tally_holders(denials: &[Denial]) -> Vec<ReportedHolder<'_>> {
 }
 
 /// The number of denials that name the most frequent holder of any resource.
-fn strongest_rival(denials: &[Denial]) -> usize {
+pub(super) fn strongest_rival(denials: &[Denial]) -> usize {
     let owners = tally_holders(denials);
     owners.iter().map(|owner| owner.nodes).max().unwrap_or(0)
-}
-
-/// Whether the denials name other owners, but none of them on a quorum. Further replies may then
-/// show the holder or a split vote.
-pub(super) fn is_holder_in_doubt(round: &Round, denials: &[Denial]) -> bool {
-    let rival = strongest_rival(denials);
-    rival > 0 && !round.is_rival_the_holder(rival)
 }
 
 /// Builds the failure of an attempt from the nodes' votes and `denials`.

@@ -1,8 +1,10 @@
-//! One attempt of a waiter or a try: its parameters, and the cause of its failure.
+//! One attempt of a waiter or a try: its parameters, how long it waits for replies, and the cause
+//! of its failure.
 
 use std::time::Duration;
 
 use crate::types::ReaderPrecedence;
+use crate::{Decision, NodeSet, Quorum, Round, RoundFailure};
 
 /// The parameters of one attempt on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,4 +86,59 @@ impl Attempt {
     pub fn fails_early(&self) -> bool {
         self.role == Role::Head && self.number % 2 == 1
     }
+
+    /// Whether the attempt waits for further replies to `round`, for as long as it has time. A round
+    /// that has failed goes on in two cases:
+    ///
+    /// - The caller wants to know the holder, and the denials name other owners, but none of them on
+    ///   a quorum. Further replies may show the holder or a split vote. `rival` returns the number of
+    ///   denials that name the most frequent owner.
+    /// - Denials have decided a head's round before a quorum has replied, as they do while a node is
+    ///   down. Such a round would show neither the end of an outage nor that of an overload.
+    ///   `is_quorum_awaited` returns whether [any caller waits for either](super::queues::WaitQueues::awaits_answered_rounds).
+    pub fn awaits_replies(
+        &self,
+        round: &Round,
+        rival: impl FnOnce() -> usize,
+        is_quorum_awaited: impl FnOnce() -> bool,
+    ) -> bool {
+        match round.decision() {
+            Decision::Won => false,
+            Decision::Pending => true,
+            Decision::Failed if self.reports_holder => {
+                let rival = rival();
+                rival > 0 && !round.is_rival_the_holder(rival)
+            }
+            Decision::Failed => {
+                self.role == Role::Head
+                    && !round.has_quorum_of_replies()
+                    && round.outcome() == Err(RoundFailure::Contended)
+                    && is_quorum_awaited()
+            }
+        }
+    }
 }
+
+impl RetryableFailure {
+    /// Returns the cause of an attempt for which the `failed` nodes have prevented a quorum. The
+    /// `refusing` nodes are those of them whose failure may concern only this claim.
+    ///
+    /// Other claims can succeed only if the refusals alone prevent the quorum. To assume that
+    /// wrongly would let all waiters retry at full speed throughout an outage. To miss it would let
+    /// waiters that can never succeed lengthen the sleeps of the others.
+    pub fn without_quorum(
+        quorum: Quorum,
+        failed: NodeSet,
+        refusing: NodeSet,
+        quarantined: Duration,
+    ) -> Self {
+        if !refusing.is_empty() && quorum.is_met_without(failed.without(refusing)) {
+            Self::Refused(quarantined)
+        } else {
+            Self::Outage(quarantined)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

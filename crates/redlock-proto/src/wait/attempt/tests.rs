@@ -1,0 +1,90 @@
+//! Tests of when an attempt's round ends, and of the cause of a missed quorum.
+
+use super::*;
+use crate::types::NodeId;
+use crate::{QuorumSize, Vote};
+
+fn majority(nodes: &str) -> Quorum {
+    Quorum::new(nodes.len(), QuorumSize::Majority).unwrap()
+}
+
+fn nodes_with(nodes: &str, letters: &str) -> NodeSet {
+    let found = nodes.match_indices(|letter| letters.contains(letter));
+    found.map(|(node, _)| NodeId(node)).collect()
+}
+
+/// Each letter is a node that has granted, has denied, has failed (`x`), or has not replied (`-`).
+fn round(nodes: &str) -> Round {
+    let mut round = Round::new(majority(nodes));
+    for (letter, vote) in [
+        ("g", Vote::Granted),
+        ("d", Vote::Denied),
+        ("x", Vote::Unknown),
+    ] {
+        for node in nodes_with(nodes, letter).iter() {
+            round.handle_vote(node, vote);
+        }
+    }
+    round
+}
+
+#[test]
+fn a_denied_round_goes_on_only_while_an_awaited_quorum_can_still_reply() {
+    let head = Attempt {
+        role: Role::Head,
+        reports_holder: false,
+        ..Attempt::without_queue(Duration::MAX)
+    };
+    for (nodes, usually, if_awaited) in [
+        ("g-x", true, true),
+        ("gg-", false, false),
+        ("d-x", false, true),
+        ("dd--", false, true),
+        ("dd-", false, false),
+        ("dgx", false, false),
+        ("dxx", false, false),
+        ("d-xxx", false, false),
+    ] {
+        let round = round(nodes);
+        assert_eq!(
+            head.awaits_replies(&round, || 1, || false),
+            usually,
+            "{nodes}"
+        );
+        assert_eq!(
+            head.awaits_replies(&round, || 1, || true),
+            if_awaited,
+            "{nodes}"
+        );
+    }
+}
+
+#[test]
+fn a_caller_that_reports_the_holder_reads_on_until_a_quorum_names_one() {
+    let attempt = Attempt::without_queue(Duration::MAX);
+    for (rival, expected) in [(0, false), (1, true), (2, false)] {
+        let awaits = attempt.awaits_replies(&round("dd-"), || rival, || false);
+        assert_eq!(awaits, expected, "{rival}");
+    }
+}
+
+/// An `r` is a node that has refused the claim.
+#[test]
+fn only_refusals_that_alone_prevent_a_quorum_leave_other_claims_possible() {
+    let quarantined = Duration::from_secs(1);
+    let refused = RetryableFailure::Refused(quarantined);
+    let outage = RetryableFailure::Outage(quarantined);
+    for (nodes, expected) in [
+        ("rrx", refused),
+        ("rx-", refused),
+        ("rxx", outage),
+        ("xx-", outage),
+        ("x--", outage),
+    ] {
+        let failed = nodes_with(nodes, "rx");
+        let refusing = nodes_with(nodes, "r");
+        let cause =
+            RetryableFailure::without_quorum(majority(nodes), failed, refusing, quarantined);
+        assert_eq!(cause, expected, "{nodes}");
+    }
+}
