@@ -3,9 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 const CHECKOUT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -169,8 +169,7 @@ fn write(path: &Path, text: &str) {
 
 /// Runs cargo in a package. It must succeed without warnings, which would puzzle a reader too.
 fn cargo(package: &Path, arguments: &[&str]) {
-    let test = env::current_exe().unwrap();
-    let target = test.ancestors().nth(3).unwrap().join("pasted");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pasted");
     let output = Command::new(env!("CARGO"))
         .args(arguments)
         .args(["--quiet", "--offline"])
