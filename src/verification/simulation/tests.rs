@@ -4,6 +4,7 @@ use super::membership::NodeLists;
 use super::outcome::Outcome;
 use super::shrink::{ShrunkFailure, shrink};
 use super::summary::run_seeds_until_failure;
+use super::workload::STRANDED_BURSTS;
 use super::{FaultSelection, RunConfig, membership_rng, run_seed};
 use crate::verification::planted::Fault;
 use crate::verification::search_size;
@@ -42,6 +43,19 @@ fn oracles_hold_under_random_faults() {
     }
     let leases = sum.total.leases;
     assert!(leases >= seeds, "{leases} leases");
+}
+
+/// The oracles check the long sleeps of stranded heads only in the seeds that reach them.
+#[test]
+fn an_early_seed_strands_many_heads() {
+    let mut outcomes = (0..100).map(|seed| {
+        run_seed(&RunConfig {
+            seed,
+            bug: None,
+            faults: FaultSelection::All,
+        })
+    });
+    assert!(outcomes.any(|outcome| outcome.counts.contains_key(STRANDED_BURSTS)));
 }
 
 /// Two runs of the same seed produce identical logs.

@@ -151,6 +151,9 @@ pub(super) async fn run_burst(session: &Session<'_>, calls: usize) {
     join(burst, count_stranded_burst(session)).await;
 }
 
+/// The counter of [`count_stranded_burst`].
+pub(super) const STRANDED_BURSTS: &str = "bursts with many stranded heads";
+
 /// Counts a burst whose first attempts have stranded many waiters, so that the summary shows
 /// whether the seeds reach that state.
 async fn count_stranded_burst(session: &Session<'_>) {
@@ -158,7 +161,7 @@ async fn count_stranded_burst(session: &Session<'_>) {
     let queues = &session.redlock.coordinator.queues;
     if queues.update(|local| local.has_many_stranded()) {
         let oracle = &session.world.oracle;
-        oracle.with_outcome(|outcome| outcome.add_to_counter("bursts with many stranded heads", 1));
+        oracle.with_outcome(|outcome| outcome.add_to_counter(STRANDED_BURSTS, 1));
     }
 }
 
