@@ -93,9 +93,9 @@ impl Attempt {
     /// - The caller wants to know the holder, and the denials name other owners, but none of them on
     ///   a quorum. Further replies may show the holder or a split vote. `rival` returns the number of
     ///   denials that name the most frequent owner.
-    /// - Denials have decided a head's round before a quorum has replied, as they do while a node is
-    ///   down. Such a round would show neither the end of an outage nor that of an overload.
-    ///   `is_quorum_awaited` returns whether [any caller waits for either](super::queues::WaitQueues::awaits_answered_rounds).
+    /// - Denials have decided the round before a quorum has replied, as they do while a node is down.
+    ///   Such a round would show neither the end of an outage nor that of an overload.
+    ///   `is_quorum_awaited` returns whether [other callers depend on this round](crate::WaitQueues::awaits_answered_round).
     pub fn awaits_replies(
         &self,
         round: &Round,
@@ -105,15 +105,14 @@ impl Attempt {
         match round.decision() {
             Decision::Won => false,
             Decision::Pending => true,
-            Decision::Failed if self.reports_holder => {
-                let rival = rival();
-                rival > 0 && !round.is_rival_the_holder(rival)
-            }
             Decision::Failed => {
-                self.role == Role::Head
-                    && !round.has_quorum_of_replies()
-                    && round.outcome() == Err(RoundFailure::Contended)
-                    && is_quorum_awaited()
+                let is_holder_in_doubt = self.reports_holder && {
+                    let rival = rival();
+                    rival > 0 && !round.is_rival_the_holder(rival)
+                };
+                let can_get_quorum_of_replies = !round.has_quorum_of_replies()
+                    && round.outcome() == Err(RoundFailure::Contended);
+                is_holder_in_doubt || can_get_quorum_of_replies && is_quorum_awaited()
             }
         }
     }

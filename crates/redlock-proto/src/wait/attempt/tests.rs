@@ -30,8 +30,7 @@ fn round(nodes: &str) -> Round {
 
 #[test]
 fn a_denied_round_goes_on_only_while_an_awaited_quorum_can_still_reply() {
-    let head = Attempt {
-        role: Role::Head,
+    let attempt = Attempt {
         reports_holder: false,
         ..Attempt::without_queue(Duration::MAX)
     };
@@ -47,12 +46,12 @@ fn a_denied_round_goes_on_only_while_an_awaited_quorum_can_still_reply() {
     ] {
         let round = round(nodes);
         assert_eq!(
-            head.awaits_replies(&round, || 1, || false),
+            attempt.awaits_replies(&round, || 1, || false),
             usually,
             "{nodes}"
         );
         assert_eq!(
-            head.awaits_replies(&round, || 1, || true),
+            attempt.awaits_replies(&round, || 1, || true),
             if_awaited,
             "{nodes}"
         );
