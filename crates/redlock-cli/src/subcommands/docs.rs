@@ -6,6 +6,10 @@ use redlock_console::{Exit, Failure, Report};
 /// All pages, as `build.rs` has listed them.
 const PAGES: &[Page] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
+/// The sections that released versions have on another page, each with its present place. A page's
+/// own heading takes precedence.
+const MOVED_SECTIONS: &[(&str, &str)] = &[];
+
 /// The built-in scenarios of `redlock chaos`, which the manual tells its readers to copy.
 #[cfg(feature = "lab")]
 const SCENARIOS: &[(&str, &str)] = &redlock_lab::BUILT_IN_SCENARIOS;
@@ -70,12 +74,11 @@ fn find(reference: &str, heading: &str) -> Result<&'static str, String> {
     if anchor.is_empty() {
         return Ok(page.text);
     }
-    let headings = page.headings();
-    let joined = section(page.text, &headings, &anchor);
     // A link has both an anchor and a heading.
-    let found = joined.or_else(|| section(page.text, &headings, rest));
+    let found = page.section(&anchor).or_else(|| page.section(rest));
     found.ok_or_else(|| {
         let name = page.name();
+        let headings = page.headings();
         let headings = headings.iter().map(|heading| heading.text);
         list(&format!("{name} has no such section; it has:"), headings)
     })
@@ -125,6 +128,16 @@ impl Page {
         let line = self.text.lines().next().unwrap_or_default();
         let sentence = line.split(". ").next().unwrap_or(line);
         sentence.trim_matches(['#', ' ', '.']).to_owned()
+    }
+
+    /// Returns the section with this heading or anchor, even if it has moved to another page.
+    fn section(&self, wanted: &str) -> Option<&'static str> {
+        if let Some(text) = section(self.text, &self.headings(), wanted) {
+            return Some(text);
+        }
+        let reference = format!("{}#{}", self.name(), anchor_of(wanted));
+        let (_, place) = MOVED_SECTIONS.iter().find(|(old, _)| *old == reference)?;
+        find(place, "").ok()
     }
 
     fn headings(&self) -> Vec<Heading<'static>> {
