@@ -8,7 +8,31 @@ const PAGES: &[Page] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
 /// The sections that released versions have on another page, each with its present place. A page's
 /// own heading takes precedence.
-const MOVED_SECTIONS: &[(&str, &str)] = &[];
+const MOVED_SECTIONS: &[(&str, &str)] = &[
+    ("chaos#copy-a-scenario", "chaos-formats#copy-a-scenario"),
+    ("chaos#logins-and-tls", "chaos-nodes#logins-and-tls"),
+    ("chaos#nodes", "chaos-nodes"),
+    (
+        "chaos#temporary-containers",
+        "chaos-nodes#temporary-containers",
+    ),
+    ("chaos#what-is-checked", "chaos-formats#violations"),
+    (
+        "chaos#your-own-containers",
+        "chaos-nodes#your-own-containers",
+    ),
+    ("guide#a-server", "shutdown#a-server"),
+    ("guide#a-worker", "shutdown#a-worker"),
+    ("guide#health-checks", "monitoring#health-checks"),
+    (
+        "guide#serverless-functions-and-cpu-quotas",
+        "platforms#serverless-functions-and-cpu-quotas",
+    ),
+    (
+        "guide#without-an-async-runtime",
+        "lock-types#without-an-async-runtime",
+    ),
+];
 
 /// The built-in scenarios of `redlock chaos`, which the manual tells its readers to copy.
 #[cfg(feature = "lab")]
