@@ -144,7 +144,7 @@ async fn all_prefixes_share_the_node_record() {
     assert_eq!(other.longest_max_ttl(), long);
 }
 
-/// The patterns of docs/nodes.md for a prefix: its locks, and the keys that all clients share.
+/// The patterns of docs/connecting.md for a prefix: its locks, and the keys that all clients share.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acl_user_needs_access_to_its_prefix_and_to_the_shared_keys() {
     let cluster = servers(3);

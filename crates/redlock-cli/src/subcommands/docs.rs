@@ -32,6 +32,7 @@ const MOVED_SECTIONS: &[(&str, &str)] = &[
         "guide#without-an-async-runtime",
         "lock-types#without-an-async-runtime",
     ),
+    ("nodes#one-shared-instance", "servers#one-shared-instance"),
 ];
 
 /// The built-in scenarios of `redlock chaos`, which the manual tells its readers to copy.

@@ -65,7 +65,7 @@ fn a_move_to_a_replica_never_quarantines_the_original() {
     assert_eq!(scene.redis(1, "GET order:1").text(), Some("paid"));
 }
 
-/// A full cache evicts the node's record, as docs/nodes.md describes.
+/// A full cache evicts the node's record, as docs/servers.md describes.
 #[test]
 fn an_evicted_record_starts_a_quarantine_although_eviction_is_allowed() {
     let scene = Scene::new(1);
