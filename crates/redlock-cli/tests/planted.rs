@@ -85,7 +85,7 @@ fn without_the_drift_margin_a_fast_clock_allows_two_holders() {
 
 #[test]
 fn the_documented_pair_of_runs_tells_too_small_a_drift_from_a_sufficient_one() {
-    let page = include_str!("../../../docs/configuration.md");
+    let page = include_str!("../../../docs/chaos-formats.md");
     let scenario = named_block(page, "drift-scenario");
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("drift.toml"), scenario).unwrap();

@@ -21,6 +21,14 @@ const MOVED_SECTIONS: &[(&str, &str)] = &[
         "chaos#your-own-containers",
         "chaos-nodes#your-own-containers",
     ),
+    (
+        "configuration#dangerous-settings",
+        "safety#dangerous-settings",
+    ),
+    (
+        "configuration#test-the-drift",
+        "chaos-formats#test-the-drift",
+    ),
     ("guide#a-server", "shutdown#a-server"),
     ("guide#a-worker", "shutdown#a-worker"),
     ("guide#health-checks", "monitoring#health-checks"),
