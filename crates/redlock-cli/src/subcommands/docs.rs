@@ -22,6 +22,23 @@ const MOVED_SECTIONS: &[(&str, &str)] = &[
         "chaos-nodes#your-own-containers",
     ),
     (
+        "chaos-service#a-check-that-needs-no-collision",
+        "chaos-formats#a-check-that-needs-no-collision",
+    ),
+    ("chaos-service#scheduled-jobs", "testing#scheduled-jobs"),
+    (
+        "chaos-service#side-effects-on-containers",
+        "chaos-nodes#side-effects-on-containers",
+    ),
+    (
+        "chaos-service#the-recovery-period",
+        "chaos-formats#the-recovery-period",
+    ),
+    (
+        "chaos-service#what-it-misses",
+        "chaos-formats#what-it-misses",
+    ),
+    (
         "configuration#dangerous-settings",
         "safety#dangerous-settings",
     ),
