@@ -37,8 +37,8 @@ impl Redlock {
 
     /// Waits until the client [has a quorum](Self::has_quorum) of usable nodes, and these nodes
     /// have replied to a request. The wait lasts at most `limit` plus one `node_timeout`. Call this
-    /// at startup, so that a service with unusable nodes fails immediately with a clear error,
-    /// instead of failing at its first lock.
+    /// at startup, so that a service with unusable nodes fails with a clear error, instead of
+    /// failing at its first lock. Even a wrong password is reported only after `limit`.
     ///
     /// Choose a `limit` that outlasts a [quarantine](crate::manual::how_it_works#quarantine), which
     /// takes 22 s by default.
