@@ -8,55 +8,26 @@ const PAGES: &[Page] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
 /// The sections that released versions have on another page, each with its present place. A page's
 /// own heading takes precedence.
+#[rustfmt::skip]
 const MOVED_SECTIONS: &[(&str, &str)] = &[
     ("chaos#copy-a-scenario", "chaos-formats#copy-a-scenario"),
     ("chaos#logins-and-tls", "chaos-nodes#logins-and-tls"),
     ("chaos#nodes", "chaos-nodes"),
-    (
-        "chaos#temporary-containers",
-        "chaos-nodes#temporary-containers",
-    ),
+    ("chaos#temporary-containers", "chaos-nodes#temporary-containers"),
     ("chaos#what-is-checked", "chaos-formats#violations"),
-    (
-        "chaos#your-own-containers",
-        "chaos-nodes#your-own-containers",
-    ),
-    (
-        "chaos-service#a-check-that-needs-no-collision",
-        "chaos-formats#a-check-that-needs-no-collision",
-    ),
+    ("chaos#your-own-containers", "chaos-nodes#your-own-containers"),
+    ("chaos-service#a-check-that-needs-no-collision", "chaos-formats#a-check-that-needs-no-collision"),
     ("chaos-service#scheduled-jobs", "testing#scheduled-jobs"),
-    (
-        "chaos-service#side-effects-on-containers",
-        "chaos-nodes#side-effects-on-containers",
-    ),
-    (
-        "chaos-service#the-recovery-period",
-        "chaos-formats#the-recovery-period",
-    ),
-    (
-        "chaos-service#what-it-misses",
-        "chaos-formats#what-it-misses",
-    ),
-    (
-        "configuration#dangerous-settings",
-        "safety#dangerous-settings",
-    ),
-    (
-        "configuration#test-the-drift",
-        "chaos-formats#test-the-drift",
-    ),
+    ("chaos-service#side-effects-on-containers", "chaos-nodes#side-effects-on-containers"),
+    ("chaos-service#the-recovery-period", "chaos-formats#the-recovery-period"),
+    ("chaos-service#what-it-misses", "chaos-formats#what-it-misses"),
+    ("configuration#dangerous-settings", "safety#dangerous-settings"),
+    ("configuration#test-the-drift", "chaos-formats#test-the-drift"),
     ("guide#a-server", "shutdown#a-server"),
     ("guide#a-worker", "shutdown#a-worker"),
     ("guide#health-checks", "monitoring#health-checks"),
-    (
-        "guide#serverless-functions-and-cpu-quotas",
-        "platforms#serverless-functions-and-cpu-quotas",
-    ),
-    (
-        "guide#without-an-async-runtime",
-        "lock-types#without-an-async-runtime",
-    ),
+    ("guide#serverless-functions-and-cpu-quotas", "platforms#serverless-functions-and-cpu-quotas"),
+    ("guide#without-an-async-runtime", "lock-types#without-an-async-runtime"),
     ("nodes#one-shared-instance", "servers#one-shared-instance"),
 ];
 
