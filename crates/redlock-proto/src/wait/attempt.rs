@@ -38,6 +38,19 @@ pub enum Role {
     Follower,
 }
 
+/// What the round of an attempt waits for, as long as it has time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// The round is over.
+    Nothing,
+    /// The votes that decide the attempt's result.
+    Outcome,
+    /// A quorum of replies, which shows other callers the end of an outage or an overload. While a
+    /// node is down, denials decide a round before that. The attempt's result is final: if a later
+    /// failure turned it into an outage, the caller would retry a lock that it knows to be taken.
+    Quorum,
+}
+
 /// The cause of a failed attempt that may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryableFailure {
@@ -87,35 +100,37 @@ impl Attempt {
         self.role == Role::Head && self.number % 2 == 1
     }
 
-    /// Whether the attempt waits for further replies to `round`, for as long as it has time. A round
-    /// that has failed goes on in two cases:
-    ///
-    /// - The caller wants to know the holder, and the denials name other owners, but none of them on
-    ///   a quorum. Further replies may show the holder or a split vote. `rival` returns the number of
-    ///   denials that name the most frequent owner.
-    /// - Denials have decided the round before a quorum has replied, as they do while a node is down.
-    ///   Such a round would show neither the end of an outage nor that of an overload.
-    ///   `is_quorum_awaited` returns whether [other callers depend on this round](crate::WaitQueues::awaits_answered_round).
-    pub fn awaits_replies(
+    /// Returns what `round` still waits for. `rival` returns the number of denials that name the most
+    /// frequent owner. `is_quorum_awaited` returns whether
+    /// [other callers depend on this round](crate::WaitQueues::awaits_answered_round).
+    pub fn awaited(
         &self,
         round: &Round,
         rival: impl FnOnce() -> usize,
         is_quorum_awaited: impl FnOnce() -> bool,
-    ) -> bool {
+    ) -> Awaited {
         match round.decision() {
-            Decision::Won => false,
-            Decision::Pending => true,
-            Decision::Failed => {
-                let is_holder_in_doubt = self.reports_holder && {
-                    let rival = rival();
-                    rival > 0 && !round.is_rival_the_holder(rival)
-                };
-                let can_get_quorum_of_replies = !round.has_quorum_of_replies()
-                    && round.outcome() == Err(RoundFailure::Contended);
-                is_holder_in_doubt || can_get_quorum_of_replies && is_quorum_awaited()
+            Decision::Pending => Awaited::Outcome,
+            Decision::Failed if self.reports_holder && is_holder_in_doubt(round, rival()) => {
+                Awaited::Outcome
             }
+            Decision::Failed if can_get_quorum_of_replies(round) && is_quorum_awaited() => {
+                Awaited::Quorum
+            }
+            Decision::Won | Decision::Failed => Awaited::Nothing,
         }
     }
+}
+
+/// Whether the denials name other owners, but none of them on a quorum. Further replies may then
+/// show the holder or a split vote.
+fn is_holder_in_doubt(round: &Round, rival: usize) -> bool {
+    rival > 0 && !round.is_rival_the_holder(rival)
+}
+
+/// Whether no quorum has replied to a failed round yet, but the outstanding nodes could complete one.
+fn can_get_quorum_of_replies(round: &Round) -> bool {
+    !round.has_quorum_of_replies() && round.outcome() == Err(RoundFailure::Contended)
 }
 
 impl RetryableFailure {

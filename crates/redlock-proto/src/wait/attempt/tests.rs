@@ -1,5 +1,6 @@
 //! Tests of when an attempt's round ends, and of the cause of a missed quorum.
 
+use super::Awaited::{Nothing, Outcome};
 use super::*;
 use crate::types::NodeId;
 use crate::{QuorumSize, Vote};
@@ -35,23 +36,19 @@ fn a_denied_round_goes_on_only_while_an_awaited_quorum_can_still_reply() {
         ..Attempt::without_queue(Duration::MAX)
     };
     for (nodes, usually, if_awaited) in [
-        ("g-x", true, true),
-        ("gg-", false, false),
-        ("d-x", false, true),
-        ("dd--", false, true),
-        ("dd-", false, false),
-        ("dgx", false, false),
-        ("dxx", false, false),
-        ("d-xxx", false, false),
+        ("g-x", Outcome, Outcome),
+        ("gg-", Nothing, Nothing),
+        ("d-x", Nothing, Awaited::Quorum),
+        ("dd--", Nothing, Awaited::Quorum),
+        ("dd-", Nothing, Nothing),
+        ("dgx", Nothing, Nothing),
+        ("dxx", Nothing, Nothing),
+        ("d-xxx", Nothing, Nothing),
     ] {
         let round = round(nodes);
+        assert_eq!(attempt.awaited(&round, || 1, || false), usually, "{nodes}");
         assert_eq!(
-            attempt.awaits_replies(&round, || 1, || false),
-            usually,
-            "{nodes}"
-        );
-        assert_eq!(
-            attempt.awaits_replies(&round, || 1, || true),
+            attempt.awaited(&round, || 1, || true),
             if_awaited,
             "{nodes}"
         );
@@ -61,9 +58,9 @@ fn a_denied_round_goes_on_only_while_an_awaited_quorum_can_still_reply() {
 #[test]
 fn a_caller_that_reports_the_holder_reads_on_until_a_quorum_names_one() {
     let attempt = Attempt::without_queue(Duration::MAX);
-    for (rival, expected) in [(0, false), (1, true), (2, false)] {
-        let awaits = attempt.awaits_replies(&round("dd-"), || rival, || false);
-        assert_eq!(awaits, expected, "{rival}");
+    for (rival, expected) in [(0, Nothing), (1, Outcome), (2, Nothing)] {
+        let awaited = attempt.awaited(&round("dd-"), || rival, || false);
+        assert_eq!(awaited, expected, "{rival}");
     }
 }
 
