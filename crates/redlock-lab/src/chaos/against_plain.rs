@@ -25,6 +25,39 @@ const PLAIN_SETTINGS: [(&str, &str); 4] = [
 const PLAIN_NAME: &str = "plain Redlock";
 const OUR_NAME: &str = "redlock-quorum";
 
+/// The lock that the clients of a run use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Variant {
+    #[default]
+    Ours,
+    Plain,
+}
+
+impl Variant {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Ours => OUR_NAME,
+            Self::Plain => PLAIN_NAME,
+        }
+    }
+
+    /// Returns the settings that override those of the user.
+    pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Ours => &[],
+            Self::Plain => &PLAIN_SETTINGS,
+        }
+    }
+
+    /// Returns how the store uses fencing tokens. Plain Redlock has none that a store could check.
+    pub(super) fn stamping(self, of_scenario: Stamping) -> Stamping {
+        match self {
+            Self::Ours => of_scenario,
+            Self::Plain => Stamping::Never,
+        }
+    }
+}
+
 /// Runs the scenario twice: with plain Redlock, then with this library. The exit code is that of
 /// the second run, because the first run is expected to show violations.
 pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exit, Failure> {
@@ -35,18 +68,12 @@ pub(super) async fn run_comparison(mut args: Args, report: Report) -> Result<Exi
     // Both runs use the same seed.
     args.seed = Some(args.seed.map_or_else(crate::seed::random_seed, Ok)?);
     let mut signals = Signals::listen(&ENDING)?;
-    let mut plain = args.clone();
-    let settings = PLAIN_SETTINGS.map(|(setting, value)| (setting.to_owned(), value.to_owned()));
-    plain.set.extend(settings);
-    // Plain Redlock has no fencing tokens, so its store cannot check them.
-    let runs = [
-        (PLAIN_NAME, plain, Some(Stamping::Never)),
-        (OUR_NAME, args.clone(), None),
-    ];
     let mut verdicts = Vec::new();
     let mut exit = Exit::SUCCESS;
-    for (name, mut args, stamping) in runs {
-        args.stamping = stamping;
+    for variant in [Variant::Plain, Variant::Ours] {
+        let name = variant.name();
+        let mut args = args.clone();
+        args.variant = variant;
         args.report = report_directory(&args, name);
         report.notice(format_args!("{name}:"));
         let before = verdicts.len();
