@@ -18,7 +18,7 @@ pub(super) fn at(ms: u64) -> u64 {
 }
 
 /// A run of a minute, in which every client was ready.
-pub(super) fn run(clients: usize) -> RunLog {
+pub(crate) fn run(clients: usize) -> RunLog {
     let mut log = RunLog::new(clients, Vec::new());
     (log.began_at, log.healed_at, log.ended_at) = (at(0), at(60_000), at(60_000));
     for client in 0..clients {
@@ -27,7 +27,7 @@ pub(super) fn run(clients: usize) -> RunLog {
     log
 }
 
-pub(super) fn say(log: &mut RunLog, client: usize, ms: u64, what: EventKind) {
+pub(crate) fn say(log: &mut RunLog, client: usize, ms: u64, what: EventKind) {
     log.handle_event(client, 1, Event { at: at(ms), what }, at(ms));
 }
 
@@ -52,7 +52,7 @@ fn pause(client: usize) -> FaultAction {
 }
 
 /// A hold from `from` to `to` with a lease until `deadline`, requested at `asked`.
-pub(super) fn hold(
+pub(crate) fn hold(
     log: &mut RunLog,
     client: usize,
     [asked, from, to, deadline]: [u64; 4],
@@ -109,7 +109,7 @@ fn a_shared_semaphore_slot_or_more_holders_than_permits_is_a_violation() {
     );
 }
 
-pub(super) fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
+pub(crate) fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
     log.faults.push(AppliedFault {
         action: act,
         name: "pause",
@@ -121,7 +121,7 @@ pub(super) fn hit(log: &mut RunLog, act: FaultAction, from: u64, healed: u64) {
     });
 }
 
-pub(super) fn node(node: usize, nemesis: Nemesis) -> FaultAction {
+pub(crate) fn node(node: usize, nemesis: Nemesis) -> FaultAction {
     FaultAction::Node { node, nemesis }
 }
 

@@ -1,0 +1,64 @@
+//! Reports on made-up runs. Times are milliseconds since the run began.
+
+use std::sync::Arc;
+
+use super::super::against_plain::Variant;
+use super::super::judge::judge_run;
+use super::super::judge::tests::run;
+use super::super::scenario::Scenario;
+use super::super::target_nodes::{InstanceRoute, NodeSource, Targets};
+use super::*;
+
+/// The owner of what a [`ReportData`] borrows.
+struct Judged {
+    run: Run,
+    log: RunLog,
+    judgement: Judgement,
+}
+
+impl Judged {
+    /// Judges `log` as a run on one local node.
+    fn new(log: RunLog) -> Self {
+        let scenario = Scenario::of_text("about = 'x'\nduration = '60s'\nnodes = 1");
+        let source = NodeSource::Local;
+        let targets = Targets::open(&source, &scenario, InstanceRoute::Proxied).unwrap();
+        let builder = scenario.client_builder().nodes(targets.direct_urls());
+        let settings = builder.settings().unwrap();
+        let run = Run::new(
+            source,
+            scenario,
+            &settings,
+            1,
+            Arc::new(targets),
+            String::new(),
+        );
+        let judgement = judge_run(&log, &run.guarantees, &run.scenario);
+        Self {
+            run,
+            log,
+            judgement,
+        }
+    }
+
+    fn data(&self) -> ReportData<'_> {
+        ReportData {
+            run: &self.run,
+            log: &self.log,
+            judgement: &self.judgement,
+            earlier_warnings: &[],
+            suggests_volatile: false,
+        }
+    }
+
+    fn page(&self) -> String {
+        html_page::render(self.data())
+    }
+}
+
+#[test]
+fn only_the_page_of_a_plain_run_names_plain_redlock() {
+    let mut judged = Judged::new(run(1));
+    assert!(!judged.page().contains("lain Redlock"));
+    judged.run.variant = Variant::Plain;
+    assert!(judged.page().contains(" with plain Redlock</h1>"));
+}
