@@ -467,6 +467,23 @@ fn a_store_that_stamps_only_writes_loses_an_update() {
     assert_eq!(lost_updates(Stamping::OnWrite), [lost]);
 }
 
+/// The first holder writes between the read and the write of the second holder: once after its
+/// lease has ended, and once while both leases are valid.
+#[test]
+fn a_lost_update_is_blamed_on_a_stalled_holder_only_without_an_overlap() {
+    for (deadline, advice) in [(3_000, Some(LOST_UPDATE_ADVICE)), (5_000, None)] {
+        let mut log = run(2);
+        log.store = FencedStore::new(Stamping::Never);
+        acquire(&mut log, 0, [0, 10, deadline], 1);
+        acquire(&mut log, 1, [0, 3_600, 6_600], 2);
+        say(&mut log, 0, 3_650, EventKind::Write);
+        say(&mut log, 1, 3_700, EventKind::Write);
+        let judgement = judged(&log);
+        assert_eq!(judgement.other_violations[0].kind, "lost_update");
+        assert_eq!(judgement.advice(), advice);
+    }
+}
+
 #[test]
 fn a_fault_that_missed_most_of_its_repetitions_is_reported_as_untested() {
     let fault = "[[fault]]\nnemesis = 'pause'\nevery = '9s'\nfor = '1s'";
