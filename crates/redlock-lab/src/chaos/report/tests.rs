@@ -62,3 +62,17 @@ fn only_the_page_of_a_plain_run_names_plain_redlock() {
     judged.run.variant = Variant::Plain;
     assert!(judged.page().contains(" with plain Redlock</h1>"));
 }
+
+#[test]
+fn warnings_are_the_output_of_a_junit_case_and_change_nothing_else() {
+    let mut judged = Judged::new(run(1));
+    let without = junit::render(judged.data());
+    judged.judgement.caveats.push("<a> is spared".to_owned());
+    let with = junit::render(judged.data());
+    let output = "<system-out>warning: &lt;a&gt; is spared\n</system-out>";
+    assert!(
+        with.contains(&format!("{output}</testcase>\n</testsuite>")),
+        "{with}"
+    );
+    assert_eq!(with.replace(output, ""), without);
+}
