@@ -87,8 +87,9 @@ pub(super) fn failed_check_section(data: ReportData<'_>) -> String {
     else {
         return String::new();
     };
-    let lines = service.tail(Source::Check, TAIL_LINES);
-    let output: String = lines.map(|line| escaped(&line.text) + "\n").collect();
+    let lines = service.check_messages();
+    let last = &lines[lines.len().saturating_sub(TAIL_LINES)..];
+    let output: String = last.iter().map(|line| escaped(line) + "\n").collect();
     format!("<pre><b>$ {}</b>\n{output}</pre>", escaped(&check.command))
 }
 
