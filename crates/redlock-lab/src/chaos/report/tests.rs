@@ -76,3 +76,23 @@ fn warnings_are_the_output_of_a_junit_case_and_change_nothing_else() {
     );
     assert_eq!(with.replace(output, ""), without);
 }
+
+/// The nodes are volatile by the scenario's key, or are those of `make docker-up NODES=volatile`.
+#[test]
+fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
+    let mut judged = Judged::new(run(1));
+    judged.run.guarantees.quarantine.volatile_nodes.insert(0);
+    for suggests_volatile in [true, false] {
+        let data = ReportData {
+            suggests_volatile,
+            ..judged.data()
+        };
+        let text = data.describe_durability();
+        assert!(text.starts_with("the nodes were not durable"), "{text}");
+        assert_eq!(
+            text.contains("`--durability volatile`"),
+            suggests_volatile,
+            "{text}"
+        );
+    }
+}
