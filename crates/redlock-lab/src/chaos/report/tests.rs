@@ -96,3 +96,18 @@ fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
         );
     }
 }
+
+#[test]
+fn only_a_label_that_may_be_clipped_is_fitted_into_the_margin() {
+    let mut judged = Judged::new(run(1));
+    for (name, is_fitted) in [
+        ("redlock-node-1", true),
+        ("WWW-MAIN-W", true),
+        ("node 0", false),
+    ] {
+        judged.run.scenario.nodes[0] = name.to_owned();
+        let page = judged.page();
+        assert!(page.contains(&format!(">{name}</text>")), "{name}");
+        assert_eq!(page.contains("textLength"), is_fitted, "{name}");
+    }
+}

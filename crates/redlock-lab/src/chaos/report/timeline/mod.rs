@@ -32,6 +32,8 @@ const SHADE_LEVELS: usize = 4;
 
 /// The number of characters that fit into the label to the left of a lane.
 const LABEL_MAX: usize = 15;
+/// The width that is available to such a label.
+const LABEL_WIDTH: f64 = LEFT - 8.0;
 /// The height of the strip at the bottom of a client's lane that shows network faults between the
 /// client and the nodes.
 const ROUTE_STRIP_HEIGHT: f64 = 3.0;
@@ -470,10 +472,27 @@ fn link_css_class(link: &Link) -> &'static str {
     }
 }
 
-/// Draws a label to the left of the time axis.
+/// Draws a label to the left of the time axis. The reader's font is unknown, so the browser is told
+/// to fit a label that may be too wide into the margin.
 pub(super) fn draw_label(picture: &mut Picture, y: f64, text: &str) {
-    let place = format!("class=\"label\" x=\"{:.1}\" y=\"{y:.1}\"", LEFT - 8.0);
+    let mut place = format!("class=\"label\" x=\"{LABEL_WIDTH:.1}\" y=\"{y:.1}\"");
+    if estimate_width(text) > LABEL_WIDTH {
+        let _ = write!(
+            place,
+            " textLength=\"{LABEL_WIDTH}\" lengthAdjust=\"spacingAndGlyphs\""
+        );
+    }
     picture.add("text", place, &escaped(text));
+}
+
+/// Estimates the width of a text generously: in DejaVu Sans, the widest of the page's fonts.
+fn estimate_width(text: &str) -> f64 {
+    let widths = text.chars().map(|character| match character {
+        'm' | 'w' => 11.0,
+        'a'..='z' | '0'..='9' | ' ' | '-' | '_' | '.' | ':' => 6.9,
+        _ => 11.0,
+    });
+    widths.sum()
 }
 
 /// Formats the attributes of an SVG rectangle.
