@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use redlock_testing::Nemesis;
+
 use super::super::against_plain::Variant;
 use super::super::judge::judge_run;
-use super::super::judge::tests::run;
+use super::super::judge::tests::{hit, hold, node, run};
 use super::super::scenario::Scenario;
 use super::super::target_nodes::{InstanceRoute, NodeSource, Targets};
 use super::*;
@@ -109,5 +111,55 @@ fn only_a_label_that_may_be_clipped_is_fitted_into_the_margin() {
         let page = judged.page();
         assert!(page.contains(&format!(">{name}</text>")), "{name}");
         assert_eq!(page.contains("textLength"), is_fitted, "{name}");
+    }
+}
+
+/// Client 1 overlaps client 0 on `chaos:1` after a pause of the node. Later, client 3 overlaps
+/// client 2 on `chaos:0`, which the checker reports first.
+fn two_overlaps() -> Judged {
+    let mut log = run(4);
+    hold(&mut log, 0, [0, 10, 2_000, 9_000], 1);
+    hold(&mut log, 1, [0, 1_234, 3_000, 9_000], 2);
+    hold(&mut log, 2, [0, 4_000, 6_000, 9_000], 3);
+    hold(&mut log, 3, [0, 5_000, 7_000, 9_000], 4);
+    for client in [0, 1] {
+        log.clients[client].holds[0].resource = 1;
+    }
+    for from in [500, 1_100, 1_500] {
+        hit(&mut log, node(0, Nemesis::Pause), from, from + 50);
+    }
+    log.errors.push("client 3 failed".to_owned());
+    Judged::new(log)
+}
+
+#[test]
+fn the_page_lists_violations_in_the_order_of_time_and_links_them_to_the_timeline() {
+    let judged = two_overlaps();
+    let page = judged.page();
+    let mut rest = page.as_str();
+    for part in [
+        "<li>client 3 failed</li>",
+        "<a href=\"#violation-1\">1.234 s</a> client 0 and client 1 both held chaos:1 for 766 ms",
+        "preceding fault</b> began at 1.100 s, and had taken effect by 1.100 s: node 0 paused",
+        "<a href=\"#violation-0\">5.000 s</a> client 2 and client 3 both held chaos:0",
+        "id=\"violation-1\"",
+        "id=\"violation-0\"",
+    ] {
+        (_, rest) = rest.split_once(part).expect(part);
+    }
+    let (failures, _) = page.split_once("</section>").unwrap();
+    assert_eq!(failures.matches("<li>").count(), 3, "{failures}");
+    assert_eq!(judged.data().as_json()["violations"][0]["at"], 5.0);
+}
+
+#[test]
+fn the_holds_of_an_overlap_are_hatched_and_have_tooltips() {
+    let page = two_overlaps().page();
+    assert_eq!(page.matches("<rect class=\"overlap\"").count(), 4);
+    for tooltip in [
+        "<title>client 0 held chaos:1 from 0.010 s to 2.000 s, with token 1</title>",
+        "<title>client 1 held chaos:1 from 1.234 s to 3.000 s, with token 2</title>",
+    ] {
+        assert!(page.contains(tooltip), "{tooltip}");
     }
 }

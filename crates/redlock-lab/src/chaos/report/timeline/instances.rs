@@ -97,7 +97,7 @@ impl Timeline<'_> {
             let (x, width) = self.x_and_width(stall.period.start, stall.period.end);
             let frame = rect_attributes("stall", x, top, width, self.y - top - SPACE_BELOW);
             self.picture.add("rect", frame, &tooltip(&stall.text));
-            self.legend.handle_drawn("violation");
+            self.legend.handle_drawn("stall");
         }
     }
 

@@ -16,7 +16,7 @@ pub(super) const INSTANCES: [Entry<'_>; 8] = [
     ("way link", "degraded network"),
     ("mark lost", "exited"),
     ("successor", "lock expired and was taken over"),
-    ("violation", "stalled"),
+    ("stall", "stalled"),
 ];
 
 pub(super) const NODES: [Entry<'_>; 13] = [
@@ -35,7 +35,7 @@ pub(super) const NODES: [Entry<'_>; 13] = [
     ("mark flushed", "FLUSHALL"),
 ];
 
-pub(super) const CLIENTS: [Entry<'_>; 9] = [
+pub(super) const CLIENTS: [Entry<'_>; 10] = [
     ("holding", "holding"),
     ("waiting", "waiting"),
     ("mark lost", "lease lost"),
@@ -44,6 +44,7 @@ pub(super) const CLIENTS: [Entry<'_>; 9] = [
     ("down", "killed"),
     ("way cut", "partitioned from nodes"),
     ("way link", "degraded network"),
+    ("overlap", "overlap"),
     ("violation", "violation"),
 ];
 

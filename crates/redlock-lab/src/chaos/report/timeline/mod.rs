@@ -3,6 +3,7 @@
 
 mod instances;
 mod legend;
+mod violations;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -14,9 +15,9 @@ use redlock_testing::{Clients, FaultDuration, Link, Nemesis};
 use self::instances::LockRows;
 use self::legend::Legend;
 use super::ReportData;
+use super::findings::Findings;
 use super::time_axis::{COLUMNS, LEFT, RIGHT, TimeAxis, WIDTH, format_compact, scrollable};
 use crate::chaos::event::resource_name;
-use crate::chaos::judge::describe_violation;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::{AppliedFault, RunLog};
 use crate::chaos::scenario::ClientFault;
@@ -49,7 +50,7 @@ fn client_lane_height_and_spacing(clients: usize) -> [f64; 2] {
 }
 
 /// Renders the legend, followed by the timeline.
-pub(super) fn render(data: ReportData<'_>) -> String {
+pub(super) fn render(data: ReportData<'_>, findings: &Findings) -> String {
     let scale = TimeAxis::new(data.log.began_at, data.log.ended_at);
     let nodes = data.run.scenario.nodes.len();
     let clients = data.log.clients.len();
@@ -60,7 +61,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         + nodes as f64 * (NODE_LANE_HEIGHT + LANE_SPACING);
     let height = above + clients as f64 * (lane + space) + 6.0;
     let mut picture = Picture::default();
-    picture.add("defs", "", STRIPES);
+    picture.add("defs", "", &[STRIPES, violations::HATCHING].concat());
     draw_time_axis(&mut picture, scale, height - 4.0);
     let mut timeline = Timeline {
         data,
@@ -68,6 +69,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
         picture,
         legend: Legend::default(),
         y: TOP,
+        clients_top: above,
     };
     timeline.draw_instance_lanes(&rows);
     timeline.draw_availability_gaps();
@@ -79,7 +81,7 @@ pub(super) fn render(data: ReportData<'_>) -> String {
     for client in 0..clients {
         timeline.draw_client_lane(client);
     }
-    timeline.draw_violations(above);
+    timeline.draw_violations(findings);
     timeline.legend.add_line("Clients", &legend::CLIENTS);
     let label = "Timeline of nodes and clients";
     let picture = timeline
@@ -108,6 +110,8 @@ struct Timeline<'a> {
     picture: Picture,
     legend: Legend,
     y: f64,
+    /// The y coordinate of the first client's lane.
+    clients_top: f64,
 }
 
 /// A period in which a client's network routes to some nodes were cut or degraded.
@@ -333,31 +337,6 @@ impl Timeline<'_> {
 
     fn fault_end(&self, applied: &AppliedFault) -> u64 {
         applied.healed_at.unwrap_or(self.data.log.ended_at)
-    }
-
-    /// Marks each violation in red, across the lanes of the clients involved.
-    fn draw_violations(&mut self, clients_from: f64) {
-        let [height, space] = client_lane_height_and_spacing(self.data.log.clients.len());
-        let bottom = self.y - space;
-        for violation in &self.data.judgement.violations {
-            // A leaked key has no time span, so it cannot be drawn.
-            let Some(span) = violation.span() else {
-                continue;
-            };
-            let title = tooltip(&describe_violation(violation, self.data.log));
-            let (x, width) = self.x_and_width(span.start, span.end);
-            let middle = x + width / 2.0;
-            let line = format!("class=\"violation\" d=\"M{middle:.1} {TOP}V{bottom:.1}\"");
-            self.picture.add("path", line, &title);
-            self.legend.handle_drawn("violation");
-            let names = violation.clients().into_iter();
-            let numbers = names.filter_map(|name| name.strip_prefix("client ")?.parse().ok());
-            for client in numbers.collect::<BTreeSet<usize>>() {
-                let y = clients_from + client as f64 * (height + space) - 1.0;
-                let frame = rect_attributes("violation", x - 2.0, y, width + 4.0, height + 2.0);
-                self.picture.add("rect", frame, &title);
-            }
-        }
     }
 
     fn draw_lane_label(&mut self, text: &str, height: f64) {
