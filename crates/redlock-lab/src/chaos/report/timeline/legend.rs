@@ -66,7 +66,8 @@ impl Legend {
         let drawn = std::mem::take(&mut self.drawn);
         let mut line = String::new();
         for (class, meaning) in entries.iter().filter(|(class, _)| drawn.contains(*class)) {
-            let _ = write!(line, " <i class=\"{class}\"></i>{}", escaped(meaning));
+            let meaning = escaped(meaning);
+            let _ = write!(line, " <span><i class=\"{class}\"></i>{meaning}</span>");
         }
         if !line.is_empty() {
             let _ = write!(self.html, "<p class=\"legend\"><b>{title}</b>{line}</p>");
