@@ -79,7 +79,7 @@ fn warnings_are_the_output_of_a_junit_case_and_change_nothing_else() {
     assert_eq!(with.replace(output, ""), without);
 }
 
-/// The nodes are volatile by the scenario's key, or are those of `make docker-up NODES=volatile`.
+/// The nodes are volatile by the scenario's key.
 #[test]
 fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
     let mut judged = Judged::new(run(1));
