@@ -2,12 +2,8 @@
 
 use super::Awaited::{Nothing, Outcome};
 use super::*;
+use crate::Vote;
 use crate::types::NodeId;
-use crate::{QuorumSize, Vote};
-
-fn majority(nodes: &str) -> Quorum {
-    Quorum::new(nodes.len(), QuorumSize::Majority).unwrap()
-}
 
 fn nodes_with(nodes: &str, letters: &str) -> NodeSet {
     let found = nodes.match_indices(|letter| letters.contains(letter));
@@ -16,7 +12,7 @@ fn nodes_with(nodes: &str, letters: &str) -> NodeSet {
 
 /// Each letter is a node that has granted, has denied, has failed (`x`), or has not replied (`-`).
 fn round(nodes: &str) -> Round {
-    let mut round = Round::new(majority(nodes));
+    let mut round = Round::new(Quorum::majority(nodes.len()));
     for (letter, vote) in [
         ("g", Vote::Granted),
         ("d", Vote::Denied),
@@ -79,8 +75,23 @@ fn only_refusals_that_alone_prevent_a_quorum_leave_other_claims_possible() {
     ] {
         let failed = nodes_with(nodes, "rx");
         let refusing = nodes_with(nodes, "r");
-        let cause =
-            RetryableFailure::without_quorum(majority(nodes), failed, refusing, quarantined);
+        let cause = RetryableFailure::without_quorum(
+            Quorum::majority(nodes.len()),
+            failed,
+            refusing,
+            quarantined,
+        );
         assert_eq!(cause, expected, "{nodes}");
+    }
+}
+
+#[test]
+fn the_time_left_limits_all_rounds_and_never_lengthens_one() {
+    let round = Duration::from_secs(2);
+    for left in [1, 3].map(Duration::from_secs) {
+        let mut attempt = Attempt::without_queue(round);
+        attempt.set_time_left(left);
+        assert_eq!(attempt.total_limit, left);
+        assert_eq!(attempt.limit, round.min(left));
     }
 }
