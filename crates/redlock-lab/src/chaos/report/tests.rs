@@ -100,6 +100,15 @@ fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
 }
 
 #[test]
+fn a_restart_without_a_quarantine_is_described_as_a_risk() {
+    let mut judged = Judged::new(run(1));
+    judged.run.guarantees.quarantine.volatile_nodes.insert(0);
+    judged.run.guarantees.quarantine.length = std::time::Duration::ZERO;
+    let text = judged.data().describe_durability();
+    assert!(text.ends_with("can give a lock two holders"), "{text}");
+}
+
+#[test]
 fn only_a_label_that_may_be_clipped_is_fitted_into_the_margin() {
     let mut judged = Judged::new(run(1));
     for (name, is_fitted) in [
