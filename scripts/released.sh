@@ -11,7 +11,7 @@
 # member.rs and change.rs have these roles in the membership change.
 set -eu
 
-RELEASED=${RELEASED:-931eaf8 6984287 c137027 c22ba79a 41ba6e6b b145925d e4a46279 e5096536 ca208ab6 db53c7e0 eb2e4245 e8992309 59b4c8e0 aa3b6ed9 b54cb5cb e834aa59}
+RELEASED=${RELEASED:-931eaf8 6984287 c137027 c22ba79a 41ba6e6b b145925d e4a46279 e5096536 ca208ab6 db53c7e0 eb2e4245 e8992309 59b4c8e0 aa3b6ed9 b54cb5cb e834aa59 53594ae9}
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 work=$here/target/released
 
