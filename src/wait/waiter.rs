@@ -149,7 +149,7 @@ impl<'a> Waiter<'a> {
         let Some((node, link)) = queues.queue_node(resource) else {
             return RegisterOutcome::NoNode;
         };
-        let (_, health) = queues.check_nodes();
+        let health = queues.check_nodes().health;
         if !queues.can_all_nodes_notify() {
             queues.record_failure();
         }

@@ -75,9 +75,14 @@ impl QueueNodeHealth {
 /// A release that reaches all nodes notifies on C, A and E.
 ///
 /// If only the waiter sees a failure, the waiter's own polls find the free lock.
+///
+/// `subscribed` has the nodes that can notify this client. Waiters prefer such nodes, however low
+/// their hashes are, and they need not be the same for every client. So if only some reachable nodes
+/// are subscribed, the release notifies on every reachable node.
 pub fn nodes_to_notify(
     list: ListQuorum,
     health: QueueNodeHealth,
+    subscribed: NodeSet,
     reached: impl Iterator<Item = (u64, NodeId)>,
 ) -> NodeSet {
     match health {
@@ -85,6 +90,11 @@ pub fn nodes_to_notify(
         QueueNodeHealth::Partial => {}
     }
     let mut ranked: Vec<_> = reached.collect();
+    let reachable: NodeSet = ranked.iter().map(|(_, node)| *node).collect();
+    let subscribed = subscribed.intersection(reachable);
+    if !subscribed.is_empty() && subscribed != reachable {
+        return reachable;
+    }
     ranked.sort_unstable_by(|one, other| other.cmp(one));
     let mut nodes = NodeSet::EMPTY;
     for (_, node) in ranked {

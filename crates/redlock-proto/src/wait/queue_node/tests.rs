@@ -57,9 +57,14 @@ fn a_release_normally_notifies_only_on_the_queue_node() {
     let all = [0, 1, 2, 3, 4];
     for i in 0..20 {
         let key = format!("job-{i}");
-        let called: Vec<_> = nodes_to_notify(quorum, QueueNodeHealth::All, ranked(&key, &all))
-            .iter()
-            .collect();
+        let called: Vec<_> = nodes_to_notify(
+            quorum,
+            QueueNodeHealth::All,
+            quorum.nodes(),
+            ranked(&key, &all),
+        )
+        .iter()
+        .collect();
         assert_eq!(called, [NodeId(among(&key, &all))]);
     }
 }
@@ -86,6 +91,7 @@ fn during_faults_a_release_notifies_on_every_possible_queue_node() {
                     let called = nodes_to_notify(
                         quorum,
                         QueueNodeHealth::Partial,
+                        quorum.nodes(),
                         ranked(&key, &subsets(reached)),
                     );
                     assert!(called.contains(queue), "{key} {mask:b} {reached:b}");
