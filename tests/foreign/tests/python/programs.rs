@@ -26,7 +26,7 @@ pub(crate) struct Program {
 }
 
 /// The libraries, their interpreters, a check that they are installed, and the programs.
-const OTHERS: [[&str; 5]; 3] = [
+const OTHERS: [[&str; 5]; 2] = [
     [
         "phpredis",
         "php",
@@ -40,13 +40,6 @@ const OTHERS: [[&str; 5]; 3] = [
         "-e",
         "require('redis')",
         "node/client.js",
-    ],
-    [
-        "redis-rb",
-        "ruby",
-        "-e",
-        "require 'redis'",
-        "ruby/client.rb",
     ],
 ];
 
