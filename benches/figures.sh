@@ -36,7 +36,7 @@ measure() {
     bench) make bench ARGS="--seconds ${BENCH_SECONDS:-300} --out $out" ;;
     compare) make compare && cp target/compare/* "$out" ;;
     contention) transcript contention contention tasks processes && transcript waiters contention clients ;;
-    fleet) transcript fleet fleet --clients 1000 --only idle ;;
+    fleet) transcript fleet fleet --clients 1000 --only idle && transcript start fleet --clients 3000 --only start ;;
     held) transcript held held_locks ;;
     overload) cargo run -q --release -p redlock-bench --bin overload -- --out "$out" ;;
     *) echo "no part $1; the parts are: $PARTS" >&2 && exit 64 ;;

@@ -9,8 +9,6 @@
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
@@ -18,9 +16,9 @@ use futures::future::try_join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client};
 use redlock_bench::verdicts::Report;
-use redlock_bench::{Bound, Error, command_calls, node_commands, node_cpu_micros};
-use redlock_quorum::testing::{Data, Durability, LocalCluster};
-use redlock_quorum::{Guard, Redlock};
+use redlock_bench::{Bound, Error, command_calls, node_commands, node_counter, node_cpu_micros};
+use redlock_quorum::Redlock;
+use redlock_quorum::testing::{Durability, LocalCluster};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -33,7 +31,6 @@ const SETTLING: Duration = Duration::from_secs(10);
 /// How long the cost of idle clients is measured: long enough for several cycles of all periodic
 /// work.
 const IDLE: Duration = Duration::from_secs(30);
-const BETWEEN_RESTARTS: Duration = Duration::from_secs(30);
 
 /// Measures the load that thousands of clients put on the nodes.
 #[derive(Parser)]
@@ -42,11 +39,7 @@ struct Options {
     #[arg(long, value_delimiter = ',', default_value = "1000,3000")]
     clients: Vec<usize>,
     /// The scenarios to run
-    #[arg(
-        long,
-        value_delimiter = ',',
-        default_value = "start,idle,restarts,waiters"
-    )]
+    #[arg(long, value_delimiter = ',', default_value = "start,idle")]
     only: Vec<Scenario>,
     /// How often the start is repeated; the figures are medians
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
@@ -59,10 +52,6 @@ enum Scenario {
     Start,
     /// All are idle
     Idle,
-    /// Each holds a lock while the nodes restart without their data, 30 s apart
-    Restarts,
-    /// All wait for one lock, and their queue node dies
-    Waiters,
 }
 
 #[tokio::main]
@@ -77,8 +66,6 @@ async fn main() -> Result<ExitCode, Error> {
             match scenario {
                 Scenario::Start => start(clients, options.rounds, &mut report).await?,
                 Scenario::Idle => idle(clients, &mut report).await?,
-                Scenario::Restarts => restarts(clients, &mut report).await?,
-                Scenario::Waiters => waiters(clients, &mut report).await?,
             }
         }
     }
@@ -173,6 +160,10 @@ fn mean_commands(cluster: &LocalCluster) -> Result<f64, Error> {
     Ok(node_commands(cluster)? / NODES as f64)
 }
 
+fn mean_bytes_sent(cluster: &LocalCluster) -> Result<f64, Error> {
+    Ok(node_counter(cluster, "total_net_output_bytes")? / NODES as f64)
+}
+
 fn mean_hellos(cluster: &LocalCluster) -> Result<f64, Error> {
     Ok(command_calls(cluster, &["hello"])?.iter().sum::<u64>() as f64 / NODES as f64)
 }
@@ -195,16 +186,9 @@ async fn plain_lock(urls: Vec<String>, number: usize) -> Result<Vec<MultiplexedC
     try_join_all(set).await
 }
 
-async fn connect(urls: Vec<String>) -> Result<Redlock, Error> {
-    Ok(Redlock::builder()
-        .nodes(urls)
-        .max_wait(TIMEOUT)
-        .connect()
-        .await?)
-}
-
 async fn first_lock(urls: Vec<String>, number: usize) -> Result<Redlock, Error> {
-    let redlock = connect(urls).await?;
+    let builder = Redlock::builder().nodes(urls).max_wait(TIMEOUT);
+    let redlock = builder.connect().await?;
     drop(redlock.lock(number.to_string()).await?);
     Ok(redlock)
 }
@@ -214,93 +198,21 @@ async fn idle(clients: usize, report: &mut Report) -> Result<(), Error> {
     let cluster = cluster()?;
     let _connected = spawn_all(clients, |number| first_lock(cluster.urls(), number)).await?;
     sleep(SETTLING).await;
-    let before = mean_commands(&cluster)?;
+    let commands_before = mean_commands(&cluster)?;
+    let bytes_before = mean_bytes_sent(&cluster)?;
     sleep(IDLE).await;
-    let commands = mean_commands(&cluster)? - before;
+    let commands = mean_commands(&cluster)? - commands_before;
+    let bytes = mean_bytes_sent(&cluster)? - bytes_before;
+    let client_seconds = IDLE.as_secs_f64() * clients as f64;
+    Report::note(
+        "bytes read per client, node and second",
+        &format!("{:.0}", bytes / client_seconds),
+    );
     report.figure(
         "commands per client, node and second",
-        commands / IDLE.as_secs_f64() / clients as f64,
+        commands / client_seconds,
         "",
         Bound::AtMost(2.5),
     );
     Ok(())
-}
-
-async fn hold(urls: Vec<String>, number: usize) -> Result<Guard, Error> {
-    Ok(connect(urls).await?.lock(number.to_string()).await?)
-}
-
-async fn restarts(clients: usize, report: &mut Report) -> Result<(), Error> {
-    Report::heading(&format!(
-        "{clients} clients hold a lock each while all nodes restart"
-    ));
-    let cluster = cluster()?;
-    let guards = spawn_all(clients, |number| hold(cluster.urls(), number)).await?;
-    let before = mean_busy(&cluster)?;
-    sleep(BETWEEN_RESTARTS).await;
-    let each = (mean_busy(&cluster)? - before) / BETWEEN_RESTARTS.as_secs_f64() / clients as f64;
-    Report::note(
-        "node CPU per client and second, before the restarts",
-        &format!("{each:.0} us"),
-    );
-    for node in 0..NODES {
-        cluster.restart(node, Data::Lost)?;
-        sleep(BETWEEN_RESTARTS).await;
-    }
-    let hellos = mean_hellos(&cluster)? / clients as f64;
-    report.figure(
-        "connections per client and restart",
-        hellos,
-        "",
-        Bound::AtMost(1.5),
-    );
-    let lost: Vec<_> = guards
-        .iter()
-        .filter_map(|guard| guard.check().err())
-        .collect();
-    report.figure("locks lost", lost.len() as f64, "", Bound::AtMost(0.0));
-    lost.iter().take(3).for_each(|loss| eprintln!("{loss}"));
-    Ok(())
-}
-
-async fn waiters(clients: usize, report: &mut Report) -> Result<(), Error> {
-    Report::heading(&format!(
-        "{clients} clients wait for one lock, and their queue node dies"
-    ));
-    let cluster = cluster()?;
-    let guard = hold(cluster.urls(), 0).await?;
-    let connected = spawn_all(clients, |_| connect(cluster.urls())).await?;
-    let holders = Arc::new(AtomicUsize::new(0));
-    let turns = connected
-        .iter()
-        .map(|redlock| take_turn(redlock.clone(), Arc::clone(&holders)));
-    let turns: JoinSet<_> = turns.collect();
-    sleep(Duration::from_secs(10)).await;
-    let registrations = command_calls(&cluster, &["eval", "evalsha"])?;
-    let queue_node = (0..NODES).max_by_key(|node| registrations[*node]);
-    cluster.kill(queue_node.unwrap_or_default())?;
-    let began = Instant::now();
-    // Drop the guard instead of awaiting a release, which may time out while all clients are busy
-    // with the dead node.
-    drop(guard);
-    let were_alone: Result<Vec<_>, _> = turns.join_all().await.into_iter().collect();
-    Report::note(
-        "time until all have had the lock",
-        &format!("{:.1?}", began.elapsed()),
-    );
-    report.require(
-        "no two held the lock at once",
-        were_alone?.into_iter().all(|was| was),
-    );
-    Ok(())
-}
-
-/// Acquires and releases the shared lock once. Returns whether this client was its only holder in
-/// that time.
-async fn take_turn(redlock: Redlock, holders: Arc<AtomicUsize>) -> Result<bool, Error> {
-    let _guard = redlock.lock("0").await?;
-    let others = holders.fetch_add(1, Ordering::SeqCst);
-    tokio::task::yield_now().await;
-    holders.fetch_sub(1, Ordering::SeqCst);
-    Ok(others == 0)
 }
