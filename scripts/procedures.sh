@@ -32,6 +32,12 @@ inline_code() {
         fail "docs/${1}.md, \"$2\" has no \`$3\`"
 }
 
+# Prints each inline code of several words in a paragraph. The arguments are the page, and a pattern that only this paragraph matches.
+paragraph_code() {
+    perl -00 -ne "print if /$2/" "$root/docs/${1}.md" | grep -o "\`[^\`]*\`" | tr -d '`' | grep ' ' ||
+        fail "docs/${1}.md has no paragraph with code that matches \"$2\""
+}
+
 run_inline_code() {
     local command
     command=$(inline_code "$@") || exit
