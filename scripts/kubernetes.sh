@@ -75,9 +75,8 @@ start_clients() {
     for example in deployment cronjob sidecar; do
         printed $example | kubectl apply -f -
     done
-    kubectl rollout status deployment/scheduler
-    kubectl rollout status deployment/web
     [[ $(run_printed sidecar-lock) == *OK ]] || fail "the sidecar has granted no lock"
+    kubectl rollout status deployment/scheduler
 }
 
 check_clients() {
