@@ -46,3 +46,12 @@ async fn the_quarantine_of_nodes_given_by_url_follows_the_max_ttl_of_an_applicat
         settings.quarantine()
     );
 }
+
+/// The node replies later than a quorum, and later than the default `connect_timeout`.
+#[tokio::test]
+async fn a_durable_node_that_is_slow_at_the_inspection_counts_as_durable() {
+    let cluster = LocalCluster::start(3).unwrap();
+    let run = run_on(&cluster);
+    cluster.command(0, &["CLIENT", "PAUSE", "2000"]).unwrap();
+    assert_eq!(inspect(&run).await.volatile_nodes, BTreeSet::new());
+}
