@@ -42,6 +42,9 @@ pub(crate) struct RunLog {
     pub(crate) overrun_at: Option<u64>,
     /// Whether the run ended while a planned fault was active or still to come.
     pub(crate) is_plan_unfinished: bool,
+    /// Whether a quarantine keeps a client from locking after all faults were healed. Once the run
+    /// has ended, whether it ended in that state.
+    pub(crate) is_blocked_by_quarantine: bool,
     /// The number of times that the shared counter was incremented.
     pub(crate) increments: usize,
     pub(crate) writes: Vec<StoreWrite>,

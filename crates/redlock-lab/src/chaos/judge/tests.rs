@@ -13,7 +13,7 @@ use crate::unavailable_node_report::UnavailableNode;
 
 const BEGAN: u64 = 1_000_000_000_000;
 
-pub(super) fn at(ms: u64) -> u64 {
+pub(crate) fn at(ms: u64) -> u64 {
     BEGAN + ms * 1_000_000
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn hold(
     say(log, client, to, EventKind::Released);
 }
 
-pub(super) fn acquire(
+pub(crate) fn acquire(
     log: &mut RunLog,
     client: usize,
     [asked, from, deadline]: [u64; 3],
@@ -125,7 +125,7 @@ pub(crate) fn node(node: usize, nemesis: Nemesis) -> FaultAction {
     FaultAction::Node { node, nemesis }
 }
 
-pub(super) fn promise() -> Guarantees {
+pub(crate) fn promise() -> Guarantees {
     Guarantees {
         nodes: 3,
         quorum: 2,

@@ -1,0 +1,87 @@
+//! The last wait of a run, which begins when all faults are healed. Decides when the wait is over.
+
+use std::task::Poll;
+
+use redlock_console::clock::nanos;
+
+use super::super::judge::Guarantees;
+use super::super::run_log::RunLog;
+
+/// Lasts until every client has reconnected to all nodes and acquired a lock, but at most for
+/// `progress_bound`. That time begins after a quarantine, unless the run is interrupted.
+///
+/// After a quarantine that has blocked the clients, a service is *watched* for the whole time,
+/// because it may ask for locks rarely.
+pub(super) struct RecoveryWait<'a> {
+    guarantees: &'a Guarantees,
+    /// The value that the shared counter must reach.
+    increments: usize,
+    /// When a quarantine should have released a quorum. The faults only suggest that quarantine:
+    /// most commands cause none.
+    quorum_at: Option<u64>,
+    was_blocked: bool,
+    is_interrupted: bool,
+}
+
+impl<'a> RecoveryWait<'a> {
+    pub(super) fn new(guarantees: &'a Guarantees, log: &RunLog, increments: usize) -> Self {
+        Self {
+            guarantees,
+            increments,
+            quorum_at: guarantees.late_quorum_at(log),
+            was_blocked: false,
+            is_interrupted: false,
+        }
+    }
+
+    pub(super) fn handle_interrupt(&mut self) {
+        self.is_interrupted = true;
+    }
+
+    /// Records the state of the wait in `log`, and returns `Ready` if the wait is over.
+    pub(super) fn poll(&mut self, log: &mut RunLog, now: u64) -> Poll<()> {
+        log.is_blocked_by_quarantine = self.is_blocked_by_quarantine(log);
+        self.was_blocked |= log.is_blocked_by_quarantine;
+        let quorum_at = self.quorum_at.filter(|_| !self.is_interrupted);
+        let deadline = quorum_at.unwrap_or(log.healed_at) + nanos(self.guarantees.progress_bound);
+        if deadline < now {
+            return Poll::Ready(());
+        }
+        if !self.have_clients_recovered(log) {
+            return Poll::Pending;
+        }
+        let has_service = !log.service.instances.is_empty();
+        if has_service && self.was_blocked && quorum_at.is_some() {
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    }
+
+    /// Whether a client currently reports too few nodes for a quorum, and a quarantine among the
+    /// reasons.
+    fn is_blocked_by_quarantine(&self, log: &RunLog) -> bool {
+        let spare = self.guarantees.nodes - self.guarantees.quorum;
+        let clients = log.clients.iter();
+        let mut reports = clients.filter_map(|client| client.lost_nodes.last());
+        reports.any(|(_, lost)| lost.len() > spare && lost.iter().any(|one| one.is_quarantined()))
+    }
+
+    fn have_clients_recovered(&self, log: &RunLog) -> bool {
+        // A holder may not have noticed a flush yet, so only a new lock rules out a quarantine.
+        let may_be_blocked = self.quorum_at.is_some() && !has_lock_after_last_fault(log);
+        !log.is_blocked_by_quarantine
+            && !may_be_blocked
+            && log.have_all_acquired_since(log.healed_at)
+            && log.disconnected_since(log.healed_at).is_empty()
+            && log.increments >= self.increments
+    }
+}
+
+fn has_lock_after_last_fault(log: &RunLog) -> bool {
+    let healed_at = log.last_healing();
+    let mut latest = log.clients.iter().filter_map(|client| client.holds.last());
+    latest.any(|hold| hold.acquired_at > healed_at)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! The last wait of made-up runs, whose faults are healed at 60 s. Times are milliseconds. A
+//! quarantine lasts 5 s, a reconnection 3 s, and the progress bound is 10 s.
+
+use redlock_testing::Nemesis;
+
+use super::*;
+use crate::chaos::event::EventKind;
+use crate::chaos::judge::tests::{acquire, at, hit, hold, node, promise, run, say};
+use crate::chaos::plan::FaultAction;
+use crate::chaos::scenario::{FaultKind, Scenario};
+use crate::chaos::service::log::InstanceLog;
+use crate::unavailable_node_report::UnavailableNode;
+
+fn add_service(log: &mut RunLog) {
+    log.service.instances.push(InstanceLog {
+        name: "worker".to_owned(),
+        exited_at: None,
+    });
+}
+
+/// Returns a run in which two of three nodes are flushed at 59 s.
+fn run_with_flush() -> RunLog {
+    let mut log = run(1);
+    for victim in [0, 1] {
+        hit(&mut log, node(victim, Nemesis::FlushAll), 59_000, 59_000);
+    }
+    log
+}
+
+fn report_quarantined(log: &mut RunLog, time: u64, nodes: &[usize]) {
+    let lost = nodes.iter().map(|&node| UnavailableNode {
+        node,
+        reason: "in quarantine".into(),
+    });
+    let lost = lost.collect();
+    say(log, 0, time, EventKind::Nodes { lost });
+}
+
+/// The command ends the fault phase, so no lock precedes the wait that could rule out a quarantine.
+#[test]
+fn a_service_is_not_watched_after_a_command_that_causes_no_quarantine() {
+    let text = "about = 'x'\nduration = '60s'\nfault = [{ nemesis = 'command', run = 'true' }]";
+    let FaultKind::Command(command) = Scenario::of_text(text).faults.remove(0).kind else {
+        panic!("the fault is no command");
+    };
+    let mut log = run(1);
+    add_service(&mut log);
+    let action = FaultAction::Command {
+        node: None,
+        command,
+    };
+    hit(&mut log, action, 59_000, 60_000);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    assert!(wait.poll(&mut log, at(60_000)).is_pending());
+    hold(&mut log, 0, [60_100, 60_110, 60_120, 63_000], 1);
+    assert!(wait.poll(&mut log, at(60_120)).is_ready());
+}
+
+#[test]
+fn a_lock_from_before_a_flush_does_not_end_the_wait() {
+    let mut log = run_with_flush();
+    acquire(&mut log, 0, [58_000, 58_010, 61_000], 1);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    assert!(wait.poll(&mut log, at(60_000)).is_pending());
+}
+
+/// Runs the wait of a service whose client is blocked from 59 s to 64 s, until the wait is over.
+fn watch_service() -> RunLog {
+    let mut log = run_with_flush();
+    add_service(&mut log);
+    report_quarantined(&mut log, 59_000, &[0, 1]);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    assert!(wait.poll(&mut log, at(60_000)).is_pending());
+    report_quarantined(&mut log, 64_000, &[]);
+    hold(&mut log, 0, [59_000, 64_000, 64_000, 67_000], 1);
+    let mut times = (64_000..).step_by(1_000).map(at);
+    let ended_at = times.find(|now| wait.poll(&mut log, *now).is_ready());
+    log.ended_at = ended_at.unwrap();
+    log
+}
+
+#[test]
+fn a_service_is_watched_for_the_progress_bound_after_a_quarantine() {
+    assert_eq!(watch_service().ended_at, at(78_000));
+}
