@@ -35,6 +35,9 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
             "the faults after {ran:.1?} were not injected, because the run ended early"
         ));
     }
+    if log.is_blocked_by_quarantine {
+        untested.push("the run ended during a quarantine, before locking had resumed".to_owned());
+    }
     if let Some(random) = &scenario.random
         && random.nodes.resolve(scenario.nodes.len()) == 0
         && random

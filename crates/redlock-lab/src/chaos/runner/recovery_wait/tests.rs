@@ -2,9 +2,11 @@
 //! quarantine lasts 5 s, a reconnection 3 s, and the progress bound is 10 s.
 
 use redlock_testing::Nemesis;
+use redlock_testing::history::Violation;
 
 use super::*;
 use crate::chaos::event::EventKind;
+use crate::chaos::judge::judge_run;
 use crate::chaos::judge::tests::{acquire, at, hit, hold, node, promise, run, say};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::scenario::{FaultKind, Scenario};
@@ -64,6 +66,26 @@ fn a_lock_from_before_a_flush_does_not_end_the_wait() {
     let guarantees = promise();
     let mut wait = RecoveryWait::new(&guarantees, &log, 0);
     assert!(wait.poll(&mut log, at(60_000)).is_pending());
+}
+
+/// A free lock is not granted for 20 s. The nodes are flushed later, and the signal comes in their
+/// quarantine.
+#[test]
+fn an_interrupt_in_a_quarantine_keeps_an_earlier_stuck_lock() {
+    let mut log = run_with_flush();
+    hold(&mut log, 0, [0, 20_000, 20_010, 23_000], 1);
+    report_quarantined(&mut log, 59_000, &[0, 1]);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    wait.handle_interrupt();
+    assert!(wait.poll(&mut log, at(71_000)).is_ready());
+    let scenario = Scenario::of_text("about = 'x'\nduration = '60s'");
+    let judgement = judge_run(&log, &guarantees, &scenario);
+    assert!(judgement.untested.concat().contains("during a quarantine"));
+    assert!(matches!(
+        judgement.violations[..],
+        [Violation::Stuck { .. }]
+    ));
 }
 
 /// Runs the wait of a service whose client is blocked from 59 s to 64 s, until the wait is over.
