@@ -27,6 +27,9 @@ pub(crate) struct RunLog {
     pub(crate) began_at: u64,
     /// When the last fault was healed.
     pub(crate) healed_at: u64,
+    /// When each client had locked again after a quarantine, if the run then went on only to watch
+    /// the service.
+    pub(crate) watch_began_at: Option<u64>,
     /// When the clients were asked to shut down.
     pub(crate) ended_at: u64,
     /// The display names of the nodes.

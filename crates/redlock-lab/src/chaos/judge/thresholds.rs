@@ -12,7 +12,7 @@ use super::super::format_occurrences;
 use super::super::run_log::RunLog;
 use super::super::scenario::Scenario;
 use super::super::standing_lock::HOLDER;
-use super::{Availability, Judgement, LockFigures, nanos};
+use super::{Availability, Judgement};
 
 #[derive(Debug)]
 pub(crate) struct Thresholds {
@@ -52,7 +52,7 @@ impl Thresholds {
             judgement.failures.extend(missed);
             return;
         };
-        let earlier = Figures::until(departed_at, log, scenario, &judgement.service_locks);
+        let earlier = Figures::until(departed_at, log, scenario, judgement);
         if !self.describe_missed(earlier).is_empty() {
             judgement.failures.extend(missed);
             return;
@@ -146,15 +146,16 @@ impl Thresholds {
 
 impl<'a> Figures<'a> {
     /// Returns the figures as if all had gone well after `end`.
-    fn until(end: u64, log: &RunLog, scenario: &Scenario, service: &'a [LockFigures]) -> Self {
+    fn until(end: u64, log: &RunLog, scenario: &Scenario, whole: &'a Judgement) -> Self {
         let availability = Availability::until(end, log);
-        let unavailable = (1.0 - availability.share) * end.saturating_sub(log.began_at) as f64;
-        let length = nanos(scenario.duration).max(log.ended_at - log.began_at);
+        let unavailable = (1.0 - availability.share) * availability.measured.as_secs_f64();
+        let length = scenario.duration.max(whole.availability.measured);
         Self {
-            share: (1.0 - unavailable / length as f64) * 100.0,
+            share: (1.0 - unavailable / length.as_secs_f64()) * 100.0,
             gap: availability.longest_gap(),
             losses: log.loss_times().filter(|at| *at < end).count(),
-            service_gap: service
+            service_gap: whole
+                .service_locks
                 .iter()
                 .map(|one| (one.longest_gap_until(end), one.lock.as_str()))
                 .max(),

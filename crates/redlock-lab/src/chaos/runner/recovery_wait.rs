@@ -52,6 +52,7 @@ impl<'a> RecoveryWait<'a> {
         }
         let has_service = !log.service.instances.is_empty();
         if has_service && self.was_blocked && quorum_at.is_some() {
+            log.watch_began_at.get_or_insert(now);
             return Poll::Pending;
         }
         Poll::Ready(())

@@ -109,6 +109,26 @@ fn min_availability_fails_only_above_the_share_without_a_gap() {
     }
 }
 
+/// The watch lasts a second minute, and has the longest gap. A fault overruns after the first gap.
+#[test]
+fn the_watch_of_a_service_counts_for_the_gaps_but_not_for_the_availability() {
+    let mut log = run_with_gap();
+    hold(&mut log, 0, [70_000, 77_000, 77_010, 80_000], 2);
+    log.overrun_at = Some(at(30_000));
+    log.watch_began_at = Some(at(60_000));
+    log.ended_at = at(120_000);
+    for (limit, expected) in [(90.01, false), (89.99, true)] {
+        let thresholds = Thresholds {
+            min_availability: Some(limit),
+            ..NO_THRESHOLDS
+        };
+        assert_eq!(passes(&log, &thresholds), expected, "{limit}");
+    }
+    let availability = judged(&log, &NO_THRESHOLDS).availability;
+    assert!((availability.share - 0.9).abs() < 1e-9, "{availability:?}");
+    assert_eq!(availability.longest_gap(), Duration::from_secs(7));
+}
+
 #[test]
 fn max_service_gap_fails_only_below_the_absence_of_a_leader() {
     let mut log = run_with_outage();

@@ -106,5 +106,7 @@ fn watch_service() -> RunLog {
 
 #[test]
 fn a_service_is_watched_for_the_progress_bound_after_a_quarantine() {
-    assert_eq!(watch_service().ended_at, at(78_000));
+    let log = watch_service();
+    assert_eq!(log.watch_began_at, Some(at(64_000)));
+    assert_eq!(log.ended_at, at(78_000));
 }
