@@ -21,6 +21,8 @@ pub(super) struct Progress {
     style: Style,
     shown_at: u64,
     duration: Duration,
+    /// When a quarantine that outlasts the faults should have released a quorum.
+    pub(super) quorum_at: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +44,7 @@ impl Progress {
             style,
             shown_at: 0,
             duration,
+            quorum_at: None,
         }
     }
 
@@ -86,9 +89,8 @@ impl Progress {
             return format!("{seconds:>6.1}  checking and stopping the service");
         }
         if log.healed_at > 0 {
-            return format!(
-                "{seconds:>6.1}  all faults are healed; waiting for each client to acquire a lock"
-            );
+            let wait = self.describe_wait(log, clock::now());
+            return format!("{seconds:>6.1}  all faults are healed; {wait}");
         }
         let broken = log
             .faults
@@ -110,6 +112,22 @@ impl Progress {
             log.faults.len(),
             broken.count(),
         )
+    }
+
+    /// Says what the run waits for after the faults.
+    fn describe_wait(&self, log: &RunLog, now: u64) -> String {
+        if !log.is_blocked_by_quarantine {
+            return match log.watch_began_at {
+                Some(_) => "watching the service".to_owned(),
+                None => "waiting for each client to acquire a lock".to_owned(),
+            };
+        }
+        // The time is an estimate, because a quarantine begins only when a client notices the loss.
+        let left = self.quorum_at.unwrap_or(now).saturating_sub(now);
+        match Duration::from_nanos(left).as_secs() {
+            0 => "a quarantine still stops locking".to_owned(),
+            seconds => format!("a quarantine stops locking for about {seconds} s more"),
+        }
     }
 
     /// Prints that the fault at `index` in the log has taken effect.
@@ -142,3 +160,6 @@ impl Progress {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

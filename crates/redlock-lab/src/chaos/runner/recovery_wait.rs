@@ -18,7 +18,7 @@ pub(super) struct RecoveryWait<'a> {
     increments: usize,
     /// When a quarantine should have released a quorum. The faults only suggest that quarantine:
     /// most commands cause none.
-    quorum_at: Option<u64>,
+    pub(super) quorum_at: Option<u64>,
     was_blocked: bool,
     is_interrupted: bool,
 }
