@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use redlock_testing::Nemesis;
-
 use super::super::against_plain::Variant;
 use super::super::judge::judge_run;
 use super::super::judge::tests::{hit, hold, node, run};
@@ -96,6 +94,17 @@ fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
             suggests_volatile,
             "{text}"
         );
+    }
+}
+
+#[test]
+fn the_header_says_that_durable_nodes_lost_data_only_if_a_fault_deleted_it() {
+    for (data, is_deleted) in [(Data::Kept, false), (Data::Lost, true)] {
+        let mut log = run(1);
+        hit(&mut log, node(0, Nemesis::Restart { data }), 1_000, 1_000);
+        let page = Judged::new(log).page();
+        let (header, _) = page.split_once("</header>").unwrap();
+        assert_eq!(header.contains("deleted"), is_deleted, "{data:?}");
     }
 }
 
