@@ -360,7 +360,7 @@ impl Timeline<'_> {
         let (x, width) = self.x_and_width(from, until);
         self.draw_rect(class, x, width, height, title);
         self.legend.handle_drawn(class);
-        if matches!(class, "paused" | "quarantined") {
+        if class == "paused" {
             self.draw_rect("striped", x, width, height, title);
         }
     }
