@@ -5,7 +5,7 @@
 #       --check 'docker compose --project-name shop exec -T shop shop check /data/shop.db'
 
 x-node: &node
-  image: ${REDLOCK_NODE_IMAGE:-redis:7-alpine}
+  image: ${REDLOCK_NODE_IMAGE:-docker.io/redis:7-alpine}
   command: [redis-server, --dir, /data, --save, "", --appendonly, "yes", --appendfsync, always, --protected-mode, "no"]
   restart: unless-stopped
 
