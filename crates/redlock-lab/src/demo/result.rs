@@ -97,12 +97,12 @@ impl CounterHistory {
                 "in {overlaps} cases, two workers held the lock at the same time"
             ));
         }
-        let earlier_failures = std::mem::take(&mut judgement.failures).into_iter();
-        // Drop the messages about overlaps. `earlier_failures` starts with one message per
-        // violation, in the order of `violations`, so the two can be walked in step.
+        let texts = std::mem::take(&mut judgement.violation_texts).into_iter();
+        // Drop the messages about overlaps. `texts` is in the order of `violations`, so the two can
+        // be walked in step.
         let mut violations = judgement.violations.iter();
-        wrong.extend(earlier_failures.filter(|_| !violations.next().is_some_and(is_overlap)));
-        judgement.failures = wrong;
+        wrong.extend(texts.filter(|_| !violations.next().is_some_and(is_overlap)));
+        judgement.violation_texts = wrong;
     }
 
     /// Returns the `--json` object, except the seed and the elapsed time, which the caller adds.
@@ -175,7 +175,8 @@ fn verdict_summary(judgement: &Judgement) -> String {
     if judgement.verdict() == RunVerdict::Clean {
         return "clean".to_owned();
     }
-    let wrong = judgement.failures.iter().chain(&judgement.untested);
+    let failures = judgement.failures();
+    let wrong = failures.iter().chain(&judgement.untested);
     let named: Vec<&str> = wrong.take(FAILURES_LISTED).map(String::as_str).collect();
     named.join("; ")
 }

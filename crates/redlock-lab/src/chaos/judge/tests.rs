@@ -150,7 +150,7 @@ fn judged(log: &RunLog) -> Judgement {
 }
 
 fn wrong(log: &RunLog) -> Vec<String> {
-    judged(log).failures
+    judged(log).failures()
 }
 
 #[test]
@@ -181,10 +181,10 @@ fn overlapping_holds_are_excused_only_after_clock_drift_beyond_the_bound() {
         hit(&mut log, node(0, nemesis.clone()), from, from);
         let judgement = judged(&log);
         assert_eq!(
-            judgement.failures.is_empty(),
+            judgement.failures().is_empty(),
             is_excused,
             "{nemesis}: {:?}",
-            judgement.failures
+            judgement.failures()
         );
         assert_eq!(
             judgement.excused.len(),
@@ -214,7 +214,7 @@ fn overlaps_under_a_fast_clock_fail_a_scenario_without_excuses_and_name_a_factor
         hold(&mut log, 1, [0, 400, 500, 3000], 2);
         let scenario = Scenario::of_text(&format!("about = 'x'\nduration = '60s'\n{line}"));
         let judgement = judge_run(&log, &promise(), &scenario);
-        assert_eq!(judgement.failures.is_empty(), is_excused, "{line} {ppm}");
+        assert_eq!(judgement.failures().is_empty(), is_excused, "{line} {ppm}");
         let overlaps = judgement.overlaps.unwrap();
         assert_eq!(overlaps.to_string().ends_with("once (excused)"), is_excused);
         assert_eq!(judgement.drift_advice.as_deref(), advice);

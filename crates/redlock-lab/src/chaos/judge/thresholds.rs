@@ -49,12 +49,12 @@ impl Thresholds {
         });
         let failures = log.failed_injections.iter().map(|one| one.at);
         let Some(departed_at) = failures.chain(log.overrun_at).min() else {
-            judgement.failures.extend(missed);
+            judgement.other_failures.extend(missed);
             return;
         };
         let earlier = Figures::until(departed_at, log, scenario, judgement);
         if !self.describe_missed(earlier).is_empty() {
-            judgement.failures.extend(missed);
+            judgement.other_failures.extend(missed);
             return;
         }
         let at = Duration::from_nanos(departed_at.saturating_sub(log.began_at));

@@ -55,7 +55,7 @@ impl Findings {
                 None => other_failures.push(violation.text.clone()),
             }
         }
-        other_failures.extend(judgement.failures_besides_violations().cloned());
+        other_failures.extend_from_slice(&judgement.other_failures);
         let mut excused = Vec::new();
         for (index, violation) in judgement.excused.iter().enumerate() {
             excused.extend(Finding::of_history(

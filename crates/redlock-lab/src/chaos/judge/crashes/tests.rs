@@ -27,7 +27,7 @@ fn a_restarted_exit_fails_the_run_unless_its_code_asks_for_a_retry() {
         let is_warned = judgement.service_warnings().concat().contains(&exit);
         assert_eq!(is_warned, is_retry, "{code}");
         assert_eq!(
-            judgement.failures,
+            judgement.failures(),
             Vec::from_iter(is_failure.then_some(exit))
         );
         assert_eq!(advice(&scene.log).is_some(), is_failure, "{code}");
@@ -40,7 +40,7 @@ fn an_exit_that_docker_does_not_restart_ends_and_fails_the_run_unless_its_code_i
     let error = "first exited with code 75, and Docker did not restart it";
     for (code, failures) in [(75, &[error][..]), (0, &[])] {
         let (scene, judgement) = judge(&[(3_000, Exited { code }), (3_000, Stopped { code })]);
-        assert_eq!(judgement.failures, failures);
+        assert_eq!(judgement.failures(), failures);
         assert!(!judgement.service_warnings().concat().contains("restarted"));
         assert_eq!(scene.log.is_aborted(), code != 0);
         assert_eq!(scene.log.service.instances[0].exited_at, Some(at(3_000)));
@@ -53,7 +53,7 @@ fn a_crash_is_named_however_many_retries_precede_it() {
     events.push((9_000, Exited { code: 101 }));
     let (_, judgement) = judge(&events);
     let crash = "first exited with code 101 at 9.0 s, and Docker restarted it";
-    assert_eq!(judgement.failures, [crash]);
+    assert_eq!(judgement.failures(), [crash]);
     let warnings = judgement.service_warnings().concat();
     assert!(
         warnings.contains("code 74 at 5.0 s (7 times in total)"),

@@ -35,7 +35,7 @@ fn judged(log: &RunLog, thresholds: &Thresholds) -> Judgement {
 }
 
 fn passes(log: &RunLog, thresholds: &Thresholds) -> bool {
-    judged(log, thresholds).failures.is_empty()
+    judged(log, thresholds).failures().is_empty()
 }
 
 fn run_with_service() -> RunLog {
@@ -196,7 +196,7 @@ fn max_service_gap_warns_but_passes_if_it_has_measured_nothing() {
     lead(&mut log, 0..10_000);
     let judgement = judged(&log, &max_service_gap(1));
     assert_eq!(judgement.service_locks[0].longest_gap, None);
-    assert_eq!(judgement.failures, [""; 0]);
+    assert_eq!(judgement.failures(), [""; 0]);
     assert!(judgement.caveats[0].contains("nothing to measure"));
     let measured = judged(&run_with_service_gap(), &max_service_gap(1));
     assert_eq!(measured.caveats, [""; 0]);
