@@ -5,7 +5,7 @@ on: [pull_request]
 
 jobs:
   chaos:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     env:
       COMPOSE_PROJECT_NAME: shop
