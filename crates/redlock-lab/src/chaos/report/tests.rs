@@ -99,12 +99,16 @@ fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
 
 #[test]
 fn the_header_says_that_durable_nodes_lost_data_only_if_a_fault_deleted_it() {
-    for (data, is_deleted) in [(Data::Kept, false), (Data::Lost, true)] {
+    for (nemesis, is_deleted) in [
+        (Nemesis::Restart { data: Data::Kept }, false),
+        (Nemesis::Restart { data: Data::Lost }, true),
+        (Nemesis::FlushAll, true),
+    ] {
         let mut log = run(1);
-        hit(&mut log, node(0, Nemesis::Restart { data }), 1_000, 1_000);
+        hit(&mut log, node(0, nemesis.clone()), 1_000, 1_000);
         let page = Judged::new(log).page();
         let (header, _) = page.split_once("</header>").unwrap();
-        assert_eq!(header.contains("deleted"), is_deleted, "{data:?}");
+        assert_eq!(header.contains("deleted"), is_deleted, "{nemesis:?}");
     }
 }
 
