@@ -55,3 +55,12 @@ async fn a_durable_node_that_is_slow_at_the_inspection_counts_as_durable() {
     cluster.command(0, &["CLIENT", "PAUSE", "2000"]).unwrap();
     assert_eq!(inspect(&run).await.volatile_nodes, BTreeSet::new());
 }
+
+#[test]
+fn the_inspection_does_not_shorten_the_connect_timeout_of_the_user() {
+    for (own, expected) in [(1, 10), (30, 30)] {
+        let builder = Redlock::builder().nodes(["redis://node"]);
+        let builder = builder.connect_timeout(Duration::from_secs(own));
+        assert_eq!(inspection_timeout(&builder), Duration::from_secs(expected));
+    }
+}
