@@ -12,6 +12,9 @@ use super::super::scenario::{Fault, FaultKind, Scenario, Timing, fault_phase_end
 use super::nanos;
 use super::service_coverage::{describe_untested_service, why_aim_missed};
 
+const ENDED_IN_QUARANTINE: &str = "the run ended during a quarantine, before locking had resumed. Unless you \
+    have interrupted it, pass the largest max_ttl of your clients with `--set max_ttl=TIME`";
+
 /// Describes each planned part of the run that did not take place, as a sentence without a full
 /// stop.
 pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<String> {
@@ -36,7 +39,7 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
         ));
     }
     if log.is_blocked_by_quarantine {
-        untested.push("the run ended during a quarantine, before locking had resumed".to_owned());
+        untested.push(ENDED_IN_QUARANTINE.to_owned());
     }
     if let Some(random) = &scenario.random
         && random.nodes.resolve(scenario.nodes.len()) == 0
