@@ -117,9 +117,10 @@ impl Progress {
     /// Says what the run waits for after the faults.
     fn describe_wait(&self, log: &RunLog, now: u64) -> String {
         if !log.is_blocked_by_quarantine {
-            return match log.watch_began_at {
-                Some(_) => "watching the service".to_owned(),
-                None => "waiting for each client to acquire a lock".to_owned(),
+            return if log.is_service_watched {
+                "watching the service".to_owned()
+            } else {
+                "waiting for each client to acquire a lock".to_owned()
             };
         }
         // The time is an estimate, because a quarantine begins only when a client notices the loss.

@@ -27,9 +27,11 @@ pub(crate) struct RunLog {
     pub(crate) began_at: u64,
     /// When the last fault was healed.
     pub(crate) healed_at: u64,
-    /// When each client had locked again after a quarantine, if the run then went on only to watch
-    /// the service.
-    pub(crate) watch_began_at: Option<u64>,
+    /// When the share of availability ends, if the run went on from there only because of a quarantine
+    /// that did not stop locking any more.
+    pub(crate) share_ends_at: Option<u64>,
+    /// Whether each client has locked again after a quarantine, and the run only watches the service.
+    pub(crate) is_service_watched: bool,
     /// When the clients were asked to shut down.
     pub(crate) ended_at: u64,
     /// The display names of the nodes.

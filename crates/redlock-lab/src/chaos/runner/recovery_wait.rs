@@ -43,19 +43,28 @@ impl<'a> RecoveryWait<'a> {
         log.is_blocked_by_quarantine = self.is_blocked_by_quarantine(log);
         self.was_blocked |= log.is_blocked_by_quarantine;
         let quorum_at = self.quorum_at.filter(|_| !self.is_interrupted);
-        let deadline = quorum_at.unwrap_or(log.healed_at) + nanos(self.guarantees.progress_bound);
+        let bound = nanos(self.guarantees.progress_bound);
+        let deadline = quorum_at.unwrap_or(log.healed_at) + bound;
         if deadline < now {
             return Poll::Ready(());
         }
-        if !self.have_clients_recovered(log) {
-            return Poll::Pending;
+        let has_recovered = !log.is_blocked_by_quarantine && self.have_clients_recovered(log);
+        // A holder may not have noticed a flush yet, so only a new lock rules out a quarantine.
+        let may_be_blocked = self.quorum_at.is_some() && !has_lock_after_last_fault(log);
+        if has_recovered && !may_be_blocked {
+            let has_service = !log.service.instances.is_empty();
+            log.is_service_watched = has_service && self.was_blocked && quorum_at.is_some();
+            if !log.is_service_watched {
+                return Poll::Ready(());
+            }
         }
-        let has_service = !log.service.instances.is_empty();
-        if has_service && self.was_blocked && quorum_at.is_some() {
-            log.watch_began_at.get_or_insert(now);
-            return Poll::Pending;
+        // Without a quarantine, the wait would be over. The rest of it must not raise the availability.
+        if log.is_blocked_by_quarantine {
+            log.share_ends_at = None;
+        } else if has_recovered || log.healed_at + bound < now {
+            log.share_ends_at.get_or_insert(now);
         }
-        Poll::Ready(())
+        Poll::Pending
     }
 
     /// Whether a client currently reports too few nodes for a quorum, and a quarantine among the
@@ -68,11 +77,7 @@ impl<'a> RecoveryWait<'a> {
     }
 
     fn have_clients_recovered(&self, log: &RunLog) -> bool {
-        // A holder may not have noticed a flush yet, so only a new lock rules out a quarantine.
-        let may_be_blocked = self.quorum_at.is_some() && !has_lock_after_last_fault(log);
-        !log.is_blocked_by_quarantine
-            && !may_be_blocked
-            && log.have_all_acquired_since(log.healed_at)
+        log.have_all_acquired_since(log.healed_at)
             && log.disconnected_since(log.healed_at).is_empty()
             && log.increments >= self.increments
     }

@@ -115,7 +115,7 @@ fn the_watch_of_a_service_counts_for_the_gaps_but_not_for_the_availability() {
     let mut log = run_with_gap();
     hold(&mut log, 0, [70_000, 77_000, 77_010, 80_000], 2);
     log.overrun_at = Some(at(30_000));
-    log.watch_began_at = Some(at(60_000));
+    log.share_ends_at = Some(at(60_000));
     log.ended_at = at(120_000);
     for (limit, expected) in [(90.01, false), (89.99, true)] {
         let thresholds = Thresholds {

@@ -6,8 +6,8 @@ use redlock_testing::history::Violation;
 
 use super::*;
 use crate::chaos::event::EventKind;
-use crate::chaos::judge::judge_run;
 use crate::chaos::judge::tests::{acquire, at, hit, hold, node, promise, run, say};
+use crate::chaos::judge::{Judgement, judge_run};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::scenario::{FaultKind, Scenario};
 use crate::chaos::service::log::InstanceLog;
@@ -39,19 +39,29 @@ fn report_quarantined(log: &mut RunLog, time: u64, nodes: &[usize]) {
 }
 
 /// The command ends the fault phase, so no lock precedes the wait that could rule out a quarantine.
-#[test]
-fn a_service_is_not_watched_after_a_command_that_causes_no_quarantine() {
+fn run_with_command() -> RunLog {
     let text = "about = 'x'\nduration = '60s'\nfault = [{ nemesis = 'command', run = 'true' }]";
     let FaultKind::Command(command) = Scenario::of_text(text).faults.remove(0).kind else {
         panic!("the fault is no command");
     };
     let mut log = run(1);
-    add_service(&mut log);
     let action = FaultAction::Command {
         node: None,
         command,
     };
     hit(&mut log, action, 59_000, 60_000);
+    log
+}
+
+fn judge(log: &RunLog) -> Judgement {
+    let scenario = Scenario::of_text("about = 'x'\nduration = '60s'");
+    judge_run(log, &promise(), &scenario)
+}
+
+#[test]
+fn a_service_is_not_watched_after_a_command_that_causes_no_quarantine() {
+    let mut log = run_with_command();
+    add_service(&mut log);
     let guarantees = promise();
     let mut wait = RecoveryWait::new(&guarantees, &log, 0);
     assert!(wait.poll(&mut log, at(60_000)).is_pending());
@@ -79,13 +89,55 @@ fn an_interrupt_in_a_quarantine_keeps_an_earlier_stuck_lock() {
     let mut wait = RecoveryWait::new(&guarantees, &log, 0);
     wait.handle_interrupt();
     assert!(wait.poll(&mut log, at(71_000)).is_ready());
-    let scenario = Scenario::of_text("about = 'x'\nduration = '60s'");
-    let judgement = judge_run(&log, &guarantees, &scenario);
+    let judgement = judge(&log);
     assert!(judgement.untested.concat().contains("during a quarantine"));
     assert!(matches!(
         judgement.violations[..],
         [Violation::Stuck { .. }]
     ));
+}
+
+/// The user's service has a larger `max_ttl` than the run, so the quarantine outlasts the wait.
+#[test]
+fn a_quarantine_that_is_longer_than_expected_is_no_stuck_lock() {
+    let mut log = run_with_flush();
+    hold(&mut log, 0, [59_000, 90_000, 90_010, 93_000], 1);
+    report_quarantined(&mut log, 59_000, &[0, 1]);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    assert!(wait.poll(&mut log, at(79_000)).is_ready());
+    log.ended_at = at(79_000);
+    let judgement = judge(&log);
+    assert_eq!(judgement.failures(), [""; 0]);
+    assert!(judgement.untested.concat().contains("--set max_ttl"));
+}
+
+/// The quarantine ends at 72 s, and the client gets its turn at 77 s.
+#[test]
+fn the_availability_ends_with_a_quarantine_that_outlasts_the_progress_bound() {
+    let mut log = run_with_flush();
+    report_quarantined(&mut log, 59_000, &[0, 1]);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    assert!(wait.poll(&mut log, at(71_000)).is_pending());
+    report_quarantined(&mut log, 72_000, &[]);
+    assert!(wait.poll(&mut log, at(72_000)).is_pending());
+    hold(&mut log, 0, [77_000, 77_000, 77_010, 80_000], 1);
+    assert!(wait.poll(&mut log, at(77_010)).is_ready());
+    assert_eq!(log.share_ends_at, Some(at(72_000)));
+}
+
+#[test]
+fn the_wait_for_a_lock_that_rules_out_a_quarantine_adds_no_availability() {
+    let mut log = run_with_command();
+    acquire(&mut log, 0, [58_000, 58_010, 70_000], 1);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 0);
+    assert!(wait.poll(&mut log, at(60_000)).is_pending());
+    assert_eq!(log.share_ends_at, Some(at(60_000)));
+    report_quarantined(&mut log, 61_000, &[0, 1]);
+    assert!(wait.poll(&mut log, at(61_000)).is_pending());
+    assert_eq!(log.share_ends_at, None, "a quarantine counts");
 }
 
 /// Runs the wait of a service whose client is blocked from 59 s to 64 s, until the wait is over.
@@ -107,6 +159,6 @@ fn watch_service() -> RunLog {
 #[test]
 fn a_service_is_watched_for_the_progress_bound_after_a_quarantine() {
     let log = watch_service();
-    assert_eq!(log.watch_began_at, Some(at(64_000)));
+    assert_eq!(log.share_ends_at, Some(at(64_000)));
     assert_eq!(log.ended_at, at(78_000));
 }
