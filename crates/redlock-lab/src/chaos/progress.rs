@@ -116,7 +116,7 @@ impl Progress {
 
     /// Says what the run waits for after the faults.
     fn describe_wait(&self, log: &RunLog, now: u64) -> String {
-        if !log.is_blocked_by_quarantine {
+        if log.blocked_since.is_none() {
             return if log.is_service_watched {
                 "watching the service".to_owned()
             } else {

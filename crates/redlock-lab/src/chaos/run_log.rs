@@ -27,9 +27,8 @@ pub(crate) struct RunLog {
     pub(crate) began_at: u64,
     /// When the last fault was healed.
     pub(crate) healed_at: u64,
-    /// When the share of availability ends, if the run went on from there only because of a quarantine
-    /// that did not stop locking any more.
-    pub(crate) share_ends_at: Option<u64>,
+    /// When the last wait would have ended, if it went on because of a quarantine.
+    pub(crate) extended_at: Option<u64>,
     /// Whether each client has locked again after a quarantine, and the run only watches the service.
     pub(crate) is_service_watched: bool,
     /// When the clients were asked to shut down.
@@ -47,9 +46,9 @@ pub(crate) struct RunLog {
     pub(crate) overrun_at: Option<u64>,
     /// Whether the run ended while a planned fault was active or still to come.
     pub(crate) is_plan_unfinished: bool,
-    /// Whether a quarantine keeps a client from locking after all faults were healed. Once the run
-    /// has ended, whether it ended in that state.
-    pub(crate) is_blocked_by_quarantine: bool,
+    /// Since when a quarantine has kept a client from locking, if it still does after all faults were
+    /// healed. Once the run has ended, `Some` means that it ended in that state.
+    pub(crate) blocked_since: Option<u64>,
     /// The number of times that the shared counter was incremented.
     pub(crate) increments: usize,
     pub(crate) writes: Vec<StoreWrite>,

@@ -17,8 +17,8 @@ pub(crate) struct Availability {
     /// The share of the run in which no resource had a gap, from 0 to 1. An average over the
     /// resources would hide most of an outage, because each client waits for only one lock.
     pub(crate) share: f64,
-    /// The time that `share` covers. It excludes what the run waits after a quarantine, such as the
-    /// watch of a service, which would dilute the gaps.
+    /// The time that `share` covers. If a quarantine has extended the run, only the gaps of that
+    /// extension count, so that a longer wait never raises the share.
     pub(super) measured: Duration,
     /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
     /// client held. A lock of several resources is held while any of them is.
@@ -49,10 +49,10 @@ impl Availability {
             }));
         }
         gaps.retain(|gap| gap.length() > HAND_OVER);
-        let end = end.min(log.share_ends_at.unwrap_or(end));
-        let missing = Periods::union(gaps.iter().map(|gap| gap.from..gap.until.min(end)));
-        let missing = missing.length().as_secs_f64();
-        let measured = Duration::from_nanos(end.saturating_sub(log.began_at));
+        let periods = gaps.iter().map(|gap| gap.from..gap.until);
+        let missing = Periods::union(periods.clone()).length().as_secs_f64();
+        let unextended = log.began_at..end.min(log.extended_at.unwrap_or(end));
+        let measured = Periods::union(periods.chain([unextended])).length();
         let all = measured.as_secs_f64();
         let share = if all > 0.0 { 1.0 - missing / all } else { 0.0 };
         Self {

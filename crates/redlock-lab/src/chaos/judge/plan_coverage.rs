@@ -38,7 +38,7 @@ pub(super) fn describe_untested_parts(log: &RunLog, scenario: &Scenario) -> Vec<
             "the faults after {ran:.1?} were not injected, because the run ended early"
         ));
     }
-    if log.is_blocked_by_quarantine {
+    if log.blocked_since.is_some() {
         untested.push(ENDED_IN_QUARANTINE.to_owned());
     }
     if let Some(random) = &scenario.random

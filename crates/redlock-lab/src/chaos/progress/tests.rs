@@ -15,7 +15,7 @@ fn a_quarantine_is_named_only_while_it_blocks_the_clients() {
         ),
         (true, 81_000, "a quarantine still stops locking"),
     ] {
-        log.is_blocked_by_quarantine = is_blocked;
+        log.blocked_since = is_blocked.then(|| at(59_000));
         assert_eq!(progress.describe_wait(&log, at(now)), expected);
     }
 }

@@ -40,40 +40,42 @@ impl<'a> RecoveryWait<'a> {
 
     /// Records the state of the wait in `log`, and returns `Ready` if the wait is over.
     pub(super) fn poll(&mut self, log: &mut RunLog, now: u64) -> Poll<()> {
-        log.is_blocked_by_quarantine = self.is_blocked_by_quarantine(log);
-        self.was_blocked |= log.is_blocked_by_quarantine;
+        log.blocked_since = self.blocked_since(log);
+        let is_blocked = log.blocked_since.is_some();
+        self.was_blocked |= is_blocked;
         let quorum_at = self.quorum_at.filter(|_| !self.is_interrupted);
         let bound = nanos(self.guarantees.progress_bound);
-        let deadline = quorum_at.unwrap_or(log.healed_at) + bound;
-        if deadline < now {
+        if quorum_at.unwrap_or(log.healed_at) + bound < now {
             return Poll::Ready(());
         }
-        let has_recovered = !log.is_blocked_by_quarantine && self.have_clients_recovered(log);
+        let has_recovered = self.have_clients_recovered(log);
         // A holder may not have noticed a flush yet, so only a new lock rules out a quarantine.
         let may_be_blocked = self.quorum_at.is_some() && !has_lock_after_last_fault(log);
-        if has_recovered && !may_be_blocked {
+        if has_recovered && !is_blocked && !may_be_blocked {
             let has_service = !log.service.instances.is_empty();
             log.is_service_watched = has_service && self.was_blocked && quorum_at.is_some();
             if !log.is_service_watched {
                 return Poll::Ready(());
             }
         }
-        // Without a quarantine, the wait would be over. The rest of it must not raise the availability.
-        if log.is_blocked_by_quarantine {
-            log.share_ends_at = None;
-        } else if has_recovered || log.healed_at + bound < now {
-            log.share_ends_at.get_or_insert(now);
+        if has_recovered || log.healed_at + bound < now {
+            log.extended_at.get_or_insert(now);
         }
         Poll::Pending
     }
 
-    /// Whether a client currently reports too few nodes for a quorum, and a quarantine among the
-    /// reasons.
-    fn is_blocked_by_quarantine(&self, log: &RunLog) -> bool {
+    /// Returns since when a client has reported too few nodes for a quorum, and a quarantine among
+    /// the reasons, if it still does.
+    fn blocked_since(&self, log: &RunLog) -> Option<u64> {
         let spare = self.guarantees.nodes - self.guarantees.quorum;
-        let clients = log.clients.iter();
-        let mut reports = clients.filter_map(|client| client.lost_nodes.last());
-        reports.any(|(_, lost)| lost.len() > spare && lost.iter().any(|one| one.is_quarantined()))
+        let starts = log.clients.iter().filter_map(|client| {
+            let latest_first = client.lost_nodes.iter().rev();
+            let blocking = latest_first.take_while(|(_, lost)| {
+                lost.len() > spare && lost.iter().any(|one| one.is_quarantined())
+            });
+            blocking.last().map(|(at, _)| *at)
+        });
+        starts.min()
     }
 
     fn have_clients_recovered(&self, log: &RunLog) -> bool {

@@ -109,13 +109,12 @@ fn min_availability_fails_only_above_the_share_without_a_gap() {
     }
 }
 
-/// The watch lasts a second minute, and has the longest gap. A fault overruns after the first gap.
+/// The extension lasts a second minute. A fault overruns after the first gap, which lasts 6 s.
 #[test]
-fn the_watch_of_a_service_counts_for_the_gaps_but_not_for_the_availability() {
+fn the_extension_of_a_run_counts_only_with_its_gaps() {
     let mut log = run_with_gap();
-    hold(&mut log, 0, [70_000, 77_000, 77_010, 80_000], 2);
     log.overrun_at = Some(at(30_000));
-    log.share_ends_at = Some(at(60_000));
+    log.extended_at = Some(at(60_000));
     log.ended_at = at(120_000);
     for (limit, expected) in [(90.01, false), (89.99, true)] {
         let thresholds = Thresholds {
@@ -124,9 +123,13 @@ fn the_watch_of_a_service_counts_for_the_gaps_but_not_for_the_availability() {
         };
         assert_eq!(passes(&log, &thresholds), expected, "{limit}");
     }
+    hold(&mut log, 0, [70_000, 85_000, 85_010, 88_000], 2);
     let availability = judged(&log, &NO_THRESHOLDS).availability;
-    assert!((availability.share - 0.9).abs() < 1e-9, "{availability:?}");
-    assert_eq!(availability.longest_gap(), Duration::from_secs(7));
+    assert!(
+        (availability.share - 54.0 / 75.0).abs() < 1e-9,
+        "{availability:?}"
+    );
+    assert_eq!(availability.longest_gap(), Duration::from_secs(15));
 }
 
 #[test]

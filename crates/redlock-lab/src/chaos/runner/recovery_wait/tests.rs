@@ -112,32 +112,48 @@ fn a_quarantine_that_is_longer_than_expected_is_no_stuck_lock() {
     assert!(judgement.untested.concat().contains("--set max_ttl"));
 }
 
-/// The quarantine ends at 72 s, and the client gets its turn at 77 s.
+/// The client waits from 55 s for a lock that a foreign key blocks. The nodes lose their data at 67 s.
 #[test]
-fn the_availability_ends_with_a_quarantine_that_outlasts_the_progress_bound() {
+fn a_lock_is_stuck_until_the_last_quarantine_begins() {
+    let mut log = run(1);
+    hold(&mut log, 0, [55_000, 90_000, 90_010, 93_000], 1);
+    report_quarantined(&mut log, 67_000, &[0, 1]);
+    report_quarantined(&mut log, 68_000, &[0, 1, 2]);
+    let guarantees = promise();
+    let mut wait = RecoveryWait::new(&guarantees, &log, 1);
+    assert!(wait.poll(&mut log, at(71_000)).is_ready());
+    assert_eq!(log.blocked_since, Some(at(67_000)));
+    assert!(matches!(
+        judge(&log).violations[..],
+        [Violation::Stuck { .. }]
+    ));
+}
+
+#[test]
+fn a_wait_is_extended_from_the_progress_bound_on() {
     let mut log = run_with_flush();
     report_quarantined(&mut log, 59_000, &[0, 1]);
     let guarantees = promise();
     let mut wait = RecoveryWait::new(&guarantees, &log, 0);
-    assert!(wait.poll(&mut log, at(71_000)).is_pending());
-    report_quarantined(&mut log, 72_000, &[]);
-    assert!(wait.poll(&mut log, at(72_000)).is_pending());
-    hold(&mut log, 0, [77_000, 77_000, 77_010, 80_000], 1);
-    assert!(wait.poll(&mut log, at(77_010)).is_ready());
-    assert_eq!(log.share_ends_at, Some(at(72_000)));
+    for (now, extended_at) in [
+        (69_000, None),
+        (71_000, Some(71_000)),
+        (72_000, Some(71_000)),
+    ] {
+        assert!(wait.poll(&mut log, at(now)).is_pending());
+        assert_eq!(log.extended_at, extended_at.map(at));
+    }
 }
 
 #[test]
-fn the_wait_for_a_lock_that_rules_out_a_quarantine_adds_no_availability() {
-    let mut log = run_with_command();
+fn a_wait_is_extended_at_once_if_every_client_holds_a_lock_in_the_quarantine() {
+    let mut log = run_with_flush();
     acquire(&mut log, 0, [58_000, 58_010, 70_000], 1);
+    report_quarantined(&mut log, 59_000, &[0, 1]);
     let guarantees = promise();
     let mut wait = RecoveryWait::new(&guarantees, &log, 0);
     assert!(wait.poll(&mut log, at(60_000)).is_pending());
-    assert_eq!(log.share_ends_at, Some(at(60_000)));
-    report_quarantined(&mut log, 61_000, &[0, 1]);
-    assert!(wait.poll(&mut log, at(61_000)).is_pending());
-    assert_eq!(log.share_ends_at, None, "a quarantine counts");
+    assert_eq!(log.extended_at, Some(at(60_000)));
 }
 
 /// Runs the wait of a service whose client is blocked from 59 s to 64 s, until the wait is over.
@@ -159,6 +175,6 @@ fn watch_service() -> RunLog {
 #[test]
 fn a_service_is_watched_for_the_progress_bound_after_a_quarantine() {
     let log = watch_service();
-    assert_eq!(log.share_ends_at, Some(at(64_000)));
+    assert_eq!(log.extended_at, Some(at(64_000)));
     assert_eq!(log.ended_at, at(78_000));
 }
