@@ -13,8 +13,8 @@ use std::time::Duration;
 use redlock_quorum::{Guard, LockError, Redlock};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Short, because a node that has lost its data has no vote for a little longer than the longest TTL.
-const TTL: Duration = Duration::from_secs(1);
+/// The TTL of the locks that are left behind. They must outlast their inspection on a busy machine.
+const TTL: Duration = Duration::from_secs(10);
 /// How long a lock is held: some round trips, so that others wait for it.
 const WORK: Duration = Duration::from_millis(3);
 

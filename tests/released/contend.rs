@@ -46,6 +46,8 @@ async fn main() -> Result<ExitCode> {
     understand_what_is_left(&cluster, released).await?;
     println!("released: locks, tokens and records that a released client has left are understood");
 
+    // New nodes, because the TTL of those locks would lengthen each quarantine.
+    let cluster = LocalCluster::start(NODES)?;
     let short = play(&cluster, [released, present], ROUNDS, 1)?;
     // New nodes, because the others have lost their data a moment ago.
     let cluster = LocalCluster::start(NODES)?;
