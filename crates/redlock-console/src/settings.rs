@@ -222,6 +222,11 @@ pub fn value_of(settings: &Settings, name: &str) -> String {
     found.map(|(_, value, _)| value).unwrap_or_default()
 }
 
+/// Returns the effective value of the setting `name`, or zero if that is no duration.
+pub fn duration_setting(settings: &Settings, name: &str) -> Duration {
+    humantime::parse_duration(&value_of(settings, name)).unwrap_or_default()
+}
+
 /// Validates the builder's settings.
 ///
 /// # Errors

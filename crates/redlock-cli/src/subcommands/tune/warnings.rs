@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use redlock_console::output::setting;
-use redlock_console::settings::value_of;
+use redlock_console::settings::{duration_setting, value_of};
 use redlock_quorum::Settings;
 
-use super::proposals::{clock_drift_factor, duration_setting};
+use super::proposals::clock_drift_factor;
 use super::rules::{self, Verdict};
 
 /// Returns a warning for each setting that would be wrong even with perfect clocks and no latency.
