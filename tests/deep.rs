@@ -59,6 +59,12 @@ impl Checkout {
     }
 }
 
+fn parts_that_ran(output: &str) -> Vec<&'static str> {
+    let mut ran = PARTS.to_vec();
+    ran.retain(|part| output.contains(&format!("deep: {part}: ")));
+    ran
+}
+
 /// The bug: the tool's exit code for "no quorum", 69, also meant that a part lacked a program, and
 /// such a part did not fail the run.
 #[test]
@@ -84,13 +90,40 @@ fn a_part_runs_again_only_after_a_change_of_its_inputs() {
     ] {
         checkout.write(changed, "new");
         let (has_passed, output) = checkout.run("sh scripts/deep.sh");
-        let mut ran = PARTS.to_vec();
-        ran.retain(|part| output.contains(&format!("deep: {part}: ")));
         assert!(has_passed, "{output}");
-        assert_eq!(ran, expected, "{changed}");
+        assert_eq!(parts_that_ran(&output), expected, "{changed}");
         // Staging a file does not change it.
         checkout.run("git add .");
     }
+}
+
+#[test]
+fn a_release_skips_a_part_only_if_its_inputs_are_those_of_the_last_release() {
+    let lock_file = |version, sum| format!("version = \"{version}\"\n\nchecksum = \"{sum}\"\n");
+    for (changed, text, expected) in [
+        ("Cargo.lock", lock_file("0.2.0", "a"), &PARTS[3..]),
+        ("docs/guide.md", "new".into(), &PARTS[2..]),
+        ("src/lib.rs", "new".into(), &PARTS[1..]),
+        ("Cargo.lock", lock_file("0.2.0", "b"), &PARTS[..]),
+    ] {
+        let checkout = Checkout::new();
+        checkout.write("Cargo.lock", &lock_file("0.1.0", "a"));
+        checkout.run("git add .");
+        checkout.write(changed, &text);
+        let (has_passed, output) = checkout.run("sh scripts/deep.sh --release $(git write-tree)");
+        assert!(has_passed, "{output}");
+        assert_eq!(parts_that_ran(&output), expected, "{changed}");
+        assert_eq!(output.contains("skipped"), expected != PARTS, "{output}");
+    }
+}
+
+#[test]
+fn only_a_release_runs_the_parts_that_write_files() {
+    let checkout = Checkout::with_parts("api 1 today touch recorded\ncode 1 code true\n");
+    let recorded = checkout.0.path().join("recorded");
+    assert!(checkout.run("sh scripts/deep.sh").0 && !recorded.exists());
+    checkout.run("sh scripts/deep.sh --release $(git write-tree)");
+    assert!(recorded.exists());
 }
 
 #[test]
