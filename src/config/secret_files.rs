@@ -41,24 +41,17 @@ pub(super) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let bytes = read_bytes(path, bytes_max)?;
     // Windows tools save UTF-16, with or without a byte order mark. A settings file begins with an
     // ASCII character, so without the mark, a zero in the first two bytes reveals UTF-16.
-    let text = match &bytes[..] {
-        [0xff, 0xfe, text @ ..] | text @ [1..=127, 0, ..] => {
-            utf16_to_string(text, u16::from_le_bytes)
-        }
-        [0xfe, 0xff, text @ ..] | text @ [0, 1..=127, ..] => {
-            utf16_to_string(text, u16::from_be_bytes)
-        }
-        _ => String::from_utf8(bytes).ok(),
+    let unmarked = match &bytes[..] {
+        [1..=127, 0, ..] => encoding_rs::UTF_16LE,
+        [0, 1..=127, ..] => encoding_rs::UTF_16BE,
+        _ => encoding_rs::UTF_8,
     };
-    text.ok_or_else(|| io::Error::other("not UTF-8; save it as UTF-8"))
-}
-
-#[cfg(feature = "config")]
-fn utf16_to_string(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let units = bytes
-        .chunks(2)
-        .map(|pair| pair.try_into().map_or(0xd800, unit));
-    char::decode_utf16(units).collect::<Result<_, _>>().ok()
+    let (text, _, is_malformed) = unmarked.decode(&bytes);
+    // A replacement character in `key_prefix` would give this client other locks than the rest.
+    if is_malformed {
+        return Err(io::Error::other("not UTF-8; save it as UTF-8"));
+    }
+    Ok(text.into_owned())
 }
 
 /// A password or TLS file that is reread on each use, because its content may change.
