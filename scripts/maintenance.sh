@@ -33,7 +33,9 @@ main() {
     change "a c d e f" "a c d" ""
 
     touch finished
-    wait "${workers[@]}"
+    for worker in "${workers[@]}"; do
+        await_exit "$worker"
+    done
     stop_holders "$deploys" "${holders[@]}"
     check_jobs
     awk 'NR > 1 && $1 - last > gap { gap = $1 - last } { last = $1 }
@@ -97,10 +99,7 @@ deploy() {
         name=service-$deploys-$ttl
         "$tool" run --ttl $ttl "$name" -- sh -c "touch $name; while [ -e $name ]; do sleep 1; done" &
         holders+=($!)
-        until [ -e "$name" ]; do
-            kill -0 $! 2>/dev/null || fail "a new holder got no lock"
-            sleep 0.1
-        done
+        await test -e "$name" || fail "a new holder got no lock"
     done
     # shellcheck disable=SC2086 # a list of process ids
     stop_holders $((deploys - 1)) $previous
@@ -110,7 +109,7 @@ stop_holders() {
     rm -f "service-$1"-*
     shift
     for holder; do
-        wait "$holder" || fail "a holder lost its lock"
+        await_exit "$holder" || fail "a holder lost its lock"
     done
 }
 

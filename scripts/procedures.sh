@@ -7,13 +7,15 @@ root=$(realpath "$(dirname -- "$0")/..")
 server=${REDIS_SERVER:-$(command -v redis-server || command -v valkey-server)}
 client=$(command -v redis-cli || command -v valkey-cli)
 work=$(mktemp -d)
-# The server to which redis-cli connects.
-host=a
+# The server to which redis-cli connects, and its options for the login.
+host=a login=()
+# The limit of a wait, in seconds: twice the longest quarantine. The tool's commands have limits of their own.
+WAIT_LIMIT=60
 cd "$work" || exit
 trap clean_up EXIT
 
 redlock() { "$tool" "$@"; }
-redis-cli() { "$client" -p "$(port "$host")" "$@"; }
+redis-cli() { timeout --foreground $WAIT_LIMIT "$client" -p "$(port "$host")" "${login[@]}" "$@"; }
 
 # Prints a block without its prompts. The arguments are the page, the block's name, and optionally a sed program that adapts it.
 block() {
@@ -26,22 +28,13 @@ run_block() {
     eval "$commands"
 }
 
-# Prints inline code. The arguments are the page, the section's heading, and the text with which the code begins.
-inline_code() {
-    sed -n "/^##* $2\$/,/^#/ p" "$root/docs/${1}.md" | grep -o -m 1 "\`$3[^\`]*\`" | tr -d '`' ||
-        fail "docs/${1}.md, \"$2\" has no \`$3\`"
-}
-
-# Prints each inline code of several words in a paragraph. The arguments are the page, and a pattern that only this paragraph matches.
-paragraph_code() {
-    perl -00 -ne "print if /$2/" "$root/docs/${1}.md" | grep -o "\`[^\`]*\`" | tr -d '`' | grep ' ' ||
-        fail "docs/${1}.md has no paragraph with code that matches \"$2\""
-}
-
-run_inline_code() {
-    local command
-    command=$(inline_code "$@") || exit
-    eval "$command"
+# Prints the blocks whose names begin with the second argument, in the order of the page.
+blocks() {
+    local names name
+    names=$(grep -o "<!-- $2[a-z-]* -->" "$root/docs/${1}.md" | cut -d ' ' -f 2) || fail "docs/${1}.md has no block named $2"
+    for name in $names; do
+        block "$1" "$name" || exit
+    done
 }
 
 port() { echo $((PORT + 0x$1 - 0xa)); }
@@ -54,13 +47,26 @@ start_server() {
     await_log "$1" "Ready to accept"
 }
 
-await_log() {
-    local limit=$((SECONDS + 30))
-    until grep -qs "$2" "$1.log"; do
-        [ $SECONDS -lt $limit ] || fail "the server $1 has not logged \"$2\": $(tail -n 3 "$1.log")"
+# Repeats a command until it succeeds.
+await() {
+    local limit=$((SECONDS + WAIT_LIMIT))
+    until "$@"; do
+        [ $SECONDS -lt $limit ] || return
         sleep 0.1
     done
 }
+
+await_log() {
+    await grep -qs "$2" "$1.log" || fail "the server $1 has not logged \"$2\": $(tail -n 3 "$1.log")"
+}
+
+# Returns the exit code of a background process.
+await_exit() {
+    await has_exited "$1" || fail "this process does not exit: $(ps -o args= -p "$1")"
+    wait "$1"
+}
+
+has_exited() { ! kill -0 "$1" 2>/dev/null; }
 
 kill_servers() {
     for name; do
@@ -74,8 +80,9 @@ fail() {
     exit 1
 }
 
+# A server ignores SIGTERM while it writes its first append-only file.
 clean_up() {
-    jobs -pr | xargs kill 2>/dev/null || true
+    jobs -pr | xargs kill -KILL || true
     wait
     rm -rf "$work"
-}
+} 2>/dev/null
