@@ -101,6 +101,34 @@ reach_a_service! {
         Listed, |error| error, Listed::from(NoTable);
 }
 
+#[tokio::test(start_paused = true)]
+async fn find_converts_each_error_of_the_library_in_a_chain() {
+    fn assert_found(error: impl Error + Clone + Into<LockError> + Send + Sync + 'static) {
+        let expected = Some(error.clone().into());
+        assert_eq!(LockError::find(&error), expected);
+        let boxed = Boxed::from(error.clone());
+        assert_eq!(LockError::find(boxed.as_ref()), expected);
+        let report = eyre::Report::from(error.clone()).wrap_err("invoice 42");
+        assert_eq!(LockError::find(report.as_ref()), expected);
+        let nested = anyhow::Error::from(error).context("invoice 42");
+        assert_eq!(
+            LockError::find(nested.context("batch 7").as_ref()),
+            expected
+        );
+    }
+    let (cluster, redlock) = service().await;
+    assert_found(redlock.lock("taken").max_wait(WAIT).await.unwrap_err());
+    assert_found(redlock.mutex("").unwrap_err());
+    let lost = redlock.lock("lost").await.unwrap();
+    let unreleased = redlock.lock("unreleased").await.unwrap();
+    cluster.cut_off();
+    assert_found(unreleased.release().await.unwrap_err());
+    assert_found(lost.lost().await);
+    assert_found(lost.extend(TTL).await.unwrap_err());
+    assert_found(redlock.ready(WAIT).await.unwrap_err());
+    assert_eq!(LockError::find(&Listed::from(NoTable)), None);
+}
+
 /// The bug: the log said "marking the invoice as paid", and "no such table" was lost.
 #[tokio::test(start_paused = true)]
 async fn run_reports_the_full_error_chain_of_its_body() {
