@@ -9,9 +9,10 @@ use std::time::Duration;
 use redlock_bench::sides::{REPLAYS, Side};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
+use redlock_quorum::testing::support::command_counts;
 
 /// Enough cycles that the library's periodic commands round to none per cycle.
-const CYCLES: u32 = 500;
+const CYCLES: usize = 500;
 
 #[tokio::test]
 async fn benchmark_baselines_send_the_same_commands_as_the_library() {
@@ -24,18 +25,14 @@ async fn benchmark_baselines_send_the_same_commands_as_the_library() {
 }
 
 /// Returns how often the node runs each command in one cycle, including the calls from scripts.
-async fn calls_per_cycle(cluster: &LocalCluster, side: Side) -> BTreeMap<String, u32> {
+async fn calls_per_cycle(cluster: &LocalCluster, side: Side) -> BTreeMap<String, usize> {
     let builder = Redlock::builder().node_timeout(Duration::from_secs(4));
     let locker = side.connect(&cluster.urls(), builder).await.unwrap();
     cluster.command(0, &["CONFIG", "RESETSTAT"]).unwrap();
     for cycle in 0..CYCLES {
         locker.cycle(&format!("{side:?}:{cycle}")).await.unwrap();
     }
-    let reply = cluster.command(0, &["INFO", "commandstats"]).unwrap();
-    let calls = reply.text().unwrap().lines().filter_map(|line| {
-        let (command, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
-        let calls: u32 = rest.split(',').next()?.parse().ok()?;
-        Some((command.to_owned(), (calls + CYCLES / 2) / CYCLES))
-    });
+    let counts = command_counts(cluster, 0).unwrap().into_iter();
+    let calls = counts.map(|(command, calls)| (command, (calls + CYCLES / 2) / CYCLES));
     calls.filter(|(_, calls)| *calls > 0).collect()
 }

@@ -60,13 +60,7 @@ pub(crate) fn run_command(cluster: &LocalCluster, node: usize, command: impl AsR
 
 /// How many times a node has executed each command, according to `INFO commandstats`.
 pub(crate) fn command_counts(cluster: &LocalCluster, node: usize) -> BTreeMap<String, usize> {
-    let info = run_command(cluster, node, "INFO commandstats");
-    let calls = info.text().unwrap().lines().filter_map(|line| {
-        let (command, stats) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
-        let calls = stats.split(',').next()?.parse().ok()?;
-        Some((command.to_owned(), calls))
-    });
-    calls.collect()
+    crate::testing::support::command_counts(cluster, node).unwrap()
 }
 
 /// Splits a command into its arguments at spaces. `''` stands for an empty argument.

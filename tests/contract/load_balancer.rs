@@ -2,13 +2,13 @@
 //! several pods.
 
 use futures::future::join_all;
+use redlock_quorum::testing::support::Forwarder;
 use redlock_quorum::{NodeFailure, Redlock};
 
 use crate::support::{
     SLACK, builder_of, calls, client_of, eventually, give_back, name, no_quorum, node_up, run,
     servers, try_lock,
 };
-use crate::votes::Address;
 
 fn leads_to_several(redlock: &Redlock) -> bool {
     redlock.nodes()[0].failure() == Some(&NodeFailure::SeveralMasters)
@@ -18,7 +18,7 @@ fn leads_to_several(redlock: &Redlock) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_one_address_with_two_masters_get_no_lock() {
     let nodes = servers(2);
-    let balancer = Address::of(&[nodes.port(0), nodes.port(1)]).await;
+    let balancer = Forwarder::start(&[nodes.port(0), nodes.port(1)]);
     let builder = builder_of([&balancer.url]);
     for clients in [builder.clone(), builder.only_looks()] {
         for _ in 0..2 {
@@ -51,7 +51,7 @@ async fn a_load_balancer_is_detected_even_if_its_masters_were_probed_directly() 
         let smoke_test = client_of([nodes.url(node)]).await;
         give_back(smoke_test.lock("smoke-test").await.unwrap()).await;
     }
-    let balancer = Address::of(&[nodes.port(0), nodes.port(1)]).await;
+    let balancer = Forwarder::start(&[nodes.port(0), nodes.port(1)]);
     for _ in 0..2 {
         let redlock = client_of([&balancer.url]).await;
         assert!(leads_to_several(&redlock), "{redlock:?}");
@@ -62,7 +62,7 @@ async fn a_load_balancer_is_detected_even_if_its_masters_were_probed_directly() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_balancer_is_detected_although_one_of_its_masters_hangs() {
     let nodes = servers(3);
-    let balancer = Address::of(&[nodes.port(0), nodes.port(1), nodes.port(2)]).await;
+    let balancer = Forwarder::start(&[nodes.port(0), nodes.port(1), nodes.port(2)]);
     nodes.pause(2).unwrap();
     let redlock = client_of([&balancer.url]).await;
     eventually(SLACK, "it is noticed", || leads_to_several(&redlock)).await;
@@ -72,7 +72,7 @@ async fn a_load_balancer_is_detected_although_one_of_its_masters_hangs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_master_added_behind_an_address_is_detected_on_reconnect() {
     let nodes = servers(2);
-    let balancer = Address::of(&[nodes.port(0)]).await;
+    let balancer = Forwarder::start(&[nodes.port(0)]);
     let redlock = client_of([&balancer.url]).await;
     assert!(redlock.nodes()[0].failure().is_none(), "{redlock:?}");
     // The second master is so young that it may be the first one, restarted.

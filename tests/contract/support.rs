@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 #[cfg(feature = "tls")]
 use redlock_quorum::testing::TlsFiles;
+use redlock_quorum::testing::support::command_counts;
 pub(crate) use redlock_quorum::testing::support::{Random, eventually};
 use redlock_quorum::testing::{LocalCluster, NodeState, Reply};
 use redlock_quorum::{
@@ -371,16 +372,12 @@ pub(crate) fn queues(cluster: &LocalCluster, node: usize) -> Vec<String> {
 /// so `script|load` there means any `script`.
 #[track_caller]
 pub(crate) fn calls(cluster: &LocalCluster, node: usize, command: &str) -> u64 {
-    let reply = cluster.command(node, &["INFO", "commandstats"]).unwrap();
-    let Reply::Bulk(text) = reply else {
-        panic!("INFO answered {reply:?}")
-    };
-    let count = |command: &str| {
-        let prefix = format!("cmdstat_{command}:calls=");
-        text.lines().find_map(|line| line.strip_prefix(&prefix))
-    };
-    let line = count(command).or_else(|| count(command.split('|').next()?));
-    line.map_or(0, |line| line.split(',').next().unwrap().parse().unwrap())
+    let counts = command_counts(cluster, node).unwrap();
+    let parent = || counts.get(command.split('|').next()?);
+    counts
+        .get(command)
+        .or_else(parent)
+        .map_or(0, |calls| *calls as u64)
 }
 
 /// The command that runs the named test in another process.

@@ -1,12 +1,10 @@
 //! Which votes count while some nodes or clients are faulty or misconfigured.
 
-use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use redlock_quorum::testing::support::Forwarder;
 use redlock_quorum::testing::{Clients, Data, Link, Linked, Reply};
 use redlock_quorum::{ChangeProgress, Guard, Redlock};
-use tokio::net::{TcpListener, TcpStream};
 
 use crate::rate_limits::kill_connections;
 use crate::support::{
@@ -17,42 +15,6 @@ use crate::support::{
 const KEY: &str = "job";
 /// Short, because a quarantine lasts this long plus two seconds.
 const TTL: Duration = Duration::from_secs(3);
-
-/// An address that can lead to another server from one moment to the next, like a host name or a virtual IP,
-/// to several by turns, like a load balancer, or to none.
-pub(crate) struct Address {
-    pub(crate) url: String,
-    ports: Arc<Mutex<Vec<u16>>>,
-}
-
-impl Address {
-    pub(crate) async fn of(ports: &[u16]) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let url = format!("redis://{}", listener.local_addr().unwrap());
-        let ports = Arc::new(Mutex::new(ports.to_vec()));
-        let targets = Arc::clone(&ports);
-        tokio::spawn(async move {
-            for turn in 0.. {
-                let (mut near, _) = listener.accept().await.unwrap();
-                let targets = targets.lock().unwrap().clone();
-                if targets.is_empty() {
-                    continue;
-                }
-                let port = targets[turn % targets.len()];
-                // An error only means that the connection has ended.
-                tokio::spawn(async move {
-                    let mut far = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-                    tokio::io::copy_bidirectional(&mut near, &mut far).await
-                });
-            }
-        });
-        Self { url, ports }
-    }
-
-    pub(crate) fn lead_to(&self, ports: &[u16]) {
-        *self.ports.lock().unwrap() = ports.to_vec();
-    }
-}
 
 /// Tries until it has the lock.
 async fn soon(redlock: &Redlock, limit: Duration) -> Option<Guard> {
@@ -192,8 +154,8 @@ async fn a_lease_is_lost_when_its_client_can_no_longer_update_the_node_records()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_restored_on_a_server_that_others_do_not_use_allows_no_second_holder() {
     let cluster = servers(4);
-    let moving = Address::of(&[cluster.port(0)]).await;
-    let cut = Address::of(&[cluster.port(1)]).await;
+    let moving = Forwarder::start(&[cluster.port(0)]);
+    let cut = Forwarder::start(&[cluster.port(1)]);
     let urls = [moving.url.clone(), cut.url.clone(), cluster.url(2)];
     let first = leases_of(TTL).nodes(urls).connect().await.unwrap();
     let others = leases_of(TTL).nodes(&cluster.urls()[..3]);

@@ -1,11 +1,18 @@
-//! Helpers for this repository's own tests: polling with a timeout, and seeded random numbers.
+//! Helpers for this repository's own tests: polling with a timeout, a node's command counts, a TCP
+//! forwarder, and seeded random numbers.
 
+mod forwarder;
+
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::panic::Location;
 use std::thread;
 use std::time::Duration;
 
 use super::wait::now;
+use super::{ClusterError, Nodes};
+
+pub use forwarder::Forwarder;
 
 /// The bounds of the interval between two checks of a condition.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -58,6 +65,25 @@ pub fn eventually_blocking(what: &str, mut holds: impl FnMut() -> bool) {
 /// The interval grows with the wait, because a check may open connections or run a program.
 fn poll_interval(waited: Duration) -> Duration {
     (waited / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+}
+
+/// Returns how often a node has executed each command, including the calls from scripts.
+///
+/// # Errors
+///
+/// Fails if the node does not reply.
+pub fn command_counts(
+    nodes: &dyn Nodes,
+    node: usize,
+) -> Result<BTreeMap<String, usize>, ClusterError> {
+    let reply = nodes.ask(node, &["INFO", "commandstats"])?;
+    let lines = reply.text().unwrap_or_default().lines();
+    let counts = lines.filter_map(|line| {
+        let (command, statistics) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+        let calls = statistics.split(',').next()?.parse().ok()?;
+        Some((command.to_owned(), calls))
+    });
+    Ok(counts.collect())
 }
 
 /// A deterministic, seeded random number generator (SplitMix64).

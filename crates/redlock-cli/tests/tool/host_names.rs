@@ -1,12 +1,9 @@
 //! Nodes behind host names whose addresses change. The tool runs in a mount namespace in which a
 //! file of the test takes the place of DNS.
 
-use std::io;
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+use std::net::TcpListener;
 
+use redlock_testing::support::Forwarder;
 use rustix::process::Signal;
 
 use crate::support::{Running, Scene, assert_like, eventually, is_like, report_skipped};
@@ -35,31 +32,6 @@ fn start(scene: &Scene, arguments: &str) -> Running {
     scene.shell(&format!("exec {NAMESPACE} sh -e with-hosts {arguments}"))
 }
 
-/// Makes the server at the local port `target` reachable at `host` and `port` as well. Returns the
-/// number of connections so far.
-fn forward(host: &str, port: u16, target: u16) -> Arc<AtomicUsize> {
-    let listener = TcpListener::bind((host, port)).unwrap();
-    let connections = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&connections);
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            counted.fetch_add(1, Ordering::Relaxed);
-            if let Ok(server) = TcpStream::connect(("127.0.0.1", target)) {
-                pipe(client.try_clone().unwrap(), server.try_clone().unwrap());
-                pipe(server, client);
-            }
-        }
-    });
-    connections
-}
-
-fn pipe(mut from: TcpStream, mut to: TcpStream) {
-    thread::spawn(move || {
-        let _ = io::copy(&mut from, &mut to);
-        let _ = to.shutdown(Shutdown::Both);
-    });
-}
-
 /// A holder connects while the name `stale` leads to an unrelated server. Then DNS corrects that
 /// name, gives `rotating` a second address of the same server, points `dead` at no server, forgets
 /// `lost`, and points `empty` and `foreign` at an unused server and at another deployment. The bugs:
@@ -69,9 +41,10 @@ fn pipe(mut from: TcpStream, mut to: TcpStream) {
 fn a_holder_follows_a_name_only_to_another_server_of_its_deployment() {
     let Some(scene) = scene_with(9) else { return };
     let port = |node| scene.cluster.port(node);
-    forward("127.0.0.2", port(0), port(6));
-    let second_address = forward("127.0.0.2", port(1), port(1));
-    let strangers = [4, 5].map(|node| forward("127.0.0.2", port(node), port(node + 3)));
+    Forwarder::start_at("127.0.0.2", port(0), &[port(6)]);
+    let second_address = Forwarder::start_at("127.0.0.2", port(1), &[port(1)]);
+    let strangers =
+        [4, 5].map(|node| Forwarder::start_at("127.0.0.2", port(node), &[port(node + 3)]));
     for nodes in [&[0, 1, 2, 3, 4, 5][..], &[8]] {
         let earlier = scene.start(&format!("run {} earlier -- sleep 600", scene.nodes(nodes)));
         scene.have("earlier", nodes);
@@ -87,12 +60,10 @@ fn a_holder_follows_a_name_only_to_another_server_of_its_deployment() {
 
     let after = "127.0.0.1 stale\n127.0.0.2 rotating dead empty foreign\n";
     scene.write("hosts", after);
-    let connections = || second_address.load(Ordering::Relaxed);
+    let connections = || second_address.connections();
     eventually("the second address is tried", || connections() > 0);
     eventually("the other servers are tried", || {
-        strangers
-            .iter()
-            .all(|count| count.load(Ordering::Relaxed) > 0)
+        strangers.iter().all(|stranger| stranger.connections() > 0)
     });
     scene.have("job", &[0]);
     for name in ["dead", "empty", "foreign"] {
@@ -122,7 +93,7 @@ fn a_holder_leaves_all_servers_once_a_quorum_of_names_has_moved() {
     let Some(scene) = scene_with(5) else { return };
     let port = |node| scene.cluster.port(node);
     for node in 0..2 {
-        forward("127.0.0.2", port(node), port(node + 3));
+        Forwarder::start_at("127.0.0.2", port(node), &[port(node + 3)]);
     }
     let urls = (0..3).map(|node| format!("--node=redis://lock-{node}:{} ", port(node)));
     let urls: String = urls.collect();
@@ -148,13 +119,14 @@ fn a_hung_tls_handshake_ends_when_the_name_moves() {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let target = hung.local_addr().unwrap().port();
     scene.write("hosts", "127.0.0.2 lock\n");
-    let [old, new] = ["127.0.0.2", "127.0.0.3"].map(|host| forward(host, port, target));
+    let [old, new] =
+        ["127.0.0.2", "127.0.0.3"].map(|host| Forwarder::start_at(host, port, &[target]));
     let options = "--set=connect_timeout=10m --set=dangerous_skip_tls_verification=true";
     let node = format!("--node=rediss://lock:{port}");
     let _client = start(&scene, &format!("elect {options} {node} job -- true"));
-    eventually("the first attempt", || old.load(Ordering::Relaxed) > 0);
+    eventually("the first attempt", || old.connections() > 0);
     scene.write("hosts", "127.0.0.3 lock\n");
-    eventually("the next attempt", || new.load(Ordering::Relaxed) > 0);
+    eventually("the next attempt", || new.connections() > 0);
 }
 
 /// The bug: a lookup that hung was reported as "no connection", with advice about dead servers.
