@@ -191,6 +191,22 @@ fn a_renewal_is_retried_after_a_twentieth_of_the_ttl_or_at_most_500_ms() {
     }
 }
 
+/// Nodes that reply after a second must get neither more retries nor the watchdog's renewals.
+#[test]
+fn a_shorter_period_moves_only_the_regular_cycles() {
+    let period = Duration::from_millis(800);
+    let mut renewal = RenewalState::with_period_max(Ttl::from_millis(TTL_MS), period, at(0), 1.0);
+    assert_eq!(renewal.next_check(), at(800));
+    ask(&mut renewal, at(800));
+    assert_eq!(renewal.next_check(), at(1_300));
+    assert!(!renewal.is_overdue(at(2_800)));
+    assert!(renewal.is_overdue(at(2_801)));
+    for node in 0..3 {
+        answer(&mut renewal, node, at(800), Vote::Granted);
+    }
+    assert_eq!(renewal.next_check(), at(1_600));
+}
+
 /// The period is 40 ms, so the grid step is 5 ms. Without the grid, the renewal is due at 43 ms.
 #[test]
 fn the_renewal_of_a_short_lease_is_rounded_down_to_an_eighth_of_its_period() {
