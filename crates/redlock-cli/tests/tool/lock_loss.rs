@@ -1,8 +1,9 @@
-//! `redlock run` when the lock is lost while the command runs.
+//! `redlock run` and `redlock elect` when the lock is lost while the command runs.
 
+use std::thread;
 use std::time::{Duration, Instant};
 
-use redlock_testing::LocalCluster;
+use redlock_testing::{Clients, Link, Linked, LocalCluster};
 
 use crate::support::Scene;
 
@@ -17,6 +18,36 @@ fn the_command_is_terminated_when_three_of_five_nodes_die_or_hang() {
         tool.finish().tells(74, &message);
         scene.assert_no_keys();
     }
+}
+
+/// The holder is cut off from the node. Its command gets SIGTERM, ignores it, and must have been
+/// killed when the successor's command starts.
+#[test]
+fn after_a_partition_the_old_command_has_exited_before_the_new_one_starts() {
+    thread::scope(|scope| {
+        for subcommand in ["run --wait=1m", "elect"] {
+            scope.spawn(move || take_over_after_a_partition(subcommand));
+        }
+    });
+}
+
+fn take_over_after_a_partition(subcommand: &str) {
+    let scene = Scene::new(1);
+    let network = Linked::new(LocalCluster::start(1).unwrap(), 2).unwrap();
+    // The drift separates the end of the lease from the key's expiry by more than a pause of the
+    // machine.
+    let host = |client: usize| {
+        let url = &network.urls(client)[0];
+        format!("{subcommand} --node={url} --set=clock_drift_floor=2s k")
+    };
+    let deaf =
+        "trap 'touch signalled' TERM; echo $$ >old; touch ready; while :; do sleep 0.1; done";
+    let _old = scene.script(&host(0), deaf);
+    scene.appears("ready");
+    network.set_link(Clients::One(0), 0, Link::Cut);
+    let new = scene.script(&host(1), "! kill -0 $(cat old)");
+    new.finish().ends(0);
+    assert!(scene.has("signalled"));
 }
 
 #[test]
