@@ -176,16 +176,24 @@ fn built_in_service_scenario_skips_its_outage_if_the_run_is_too_short() {
 }
 
 #[test]
-fn max_wait_above_that_of_the_scenario_is_reported_with_the_flag_that_restores_it() {
+fn only_set_overrides_the_ttl_and_max_wait_of_a_scenario_for_a_service() {
     let scene = scenario(FLUSH);
-    scene.write("own.toml", "max_wait = '35s'\n");
-    let options = "--scenario service --config own.toml --start-timeout 1ms";
-    let flag = "--set max_wait=2s";
-    let ended = start(&scene, &format!("{options} -- sleep 600")).finish();
-    ended.tells(2, &format!("…max_wait of 35s may outlast…`{flag}`…"));
-    let ended = start(&scene, &format!("{options} {flag} -- sleep 600")).finish();
-    ended.tells(2, "…the scenario sets ttl=1s;…");
-    assert!(!ended.stderr.contains("outlast"), "{ended:?}");
+    scene.write("own.toml", "ttl = '10s'\nmax_wait = '35s'\n");
+    scene.write("slow.toml", "ttl = '10s'\nnode_timeout = '3s'\n");
+    let overridden = "…sets max_wait=2s, ttl=1s, whatever your file…";
+    let longer = "…max_wait of 9s may outlast…`--set max_wait=2s`…";
+    for (options, ttl, max_wait, notice) in [
+        ("--config own.toml", "1s", "2s", overridden),
+        ("--set ttl=5s --set max_wait=9s", "5s", "9s", longer),
+        // The scenario's TTL is invalid with this timeout.
+        ("--config slow.toml", "10s", "2s", "…sets max_wait=2s, wh…"),
+    ] {
+        let line = format!("--json --scenario service --start-timeout 1ms {options} -- sleep 600");
+        let ended = start(&scene, &line).finish();
+        let settings = json!({ "ttl": ttl, "max_wait": max_wait });
+        reports(&ended, 2, &json!({ "settings": settings }));
+        assert_like(&ended.stderr, notice);
+    }
 }
 
 #[test]

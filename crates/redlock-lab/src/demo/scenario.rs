@@ -114,6 +114,7 @@ fn setting_assignment((setting, value): (&str, &str)) -> SettingAssignment {
         setting: setting.to_owned(),
         value: value.to_owned(),
         position: Position::default(),
+        is_binding: false,
     }
 }
 
