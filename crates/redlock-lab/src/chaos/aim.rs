@@ -32,9 +32,10 @@ const TURN: Duration = Duration::from_secs(3);
 /// How long after the expiry of the victim's lock another instance may take to acquire it, and how
 /// long it may then take to release it.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after the fault phase a fault that has not succeeded yet keeps trying. Other faults may
-/// have occupied the instances until then.
-pub(super) const OVERTIME: Duration = Duration::from_secs(15);
+/// The shortest [`overtime`]. Other faults may have occupied the instances until it begins.
+pub(super) const OVERTIME_MIN: Duration = Duration::from_secs(15);
+/// The longest [`overtime`], so that a TTL of hours does not prolong a run by hours.
+const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// One repetition of an aimed fault.
 #[derive(Debug, Clone, PartialEq)]
@@ -77,6 +78,7 @@ pub(crate) struct Aimer {
     succeeded: BTreeSet<Option<usize>>,
     /// The planned end of the fault phase.
     end: Duration,
+    overtime: Duration,
     /// How far the other faults are behind their plan.
     lag: Duration,
     /// Since when the first due fault has been waiting for a holder.
@@ -136,6 +138,7 @@ impl Aimer {
             due: VecDeque::new(),
             succeeded: BTreeSet::new(),
             end,
+            overtime: scenario.overtime,
             lag: Duration::ZERO,
             turn_began_at: 0,
             active: None,
@@ -155,7 +158,7 @@ impl Aimer {
         if self.succeeded.contains(&fault.origin.scheduled_fault()) {
             self.end + self.lag
         } else {
-            self.end + self.lag + OVERTIME
+            self.end + self.lag + self.overtime
         }
     }
 
@@ -303,6 +306,14 @@ impl Aimer {
     }
 }
 
+/// Returns how long after the fault phase a fault that has not succeeded yet keeps trying. The aimed
+/// faults take turns, and each may have to wait for a lock to expire.
+pub(super) fn overtime(scenario: &Scenario, ttl: Duration) -> Duration {
+    let aimed = scenario.faults.iter().filter(|fault| fault.aim.is_some());
+    let expiries: Duration = aimed.map(|_| ttl).sum();
+    expiries.clamp(OVERTIME_MIN, OVERTIME_MAX)
+}
+
 /// Whether a fault that is healed by `deadline` can do with `hold` what `aim` says. A fault that
 /// waits for the next holder needs a key that expires in time, and that its holder still relies on.
 fn is_target(aim: &Aim, hold: &ObservedHold, deadline: u64) -> bool {
@@ -316,7 +327,7 @@ pub(crate) fn skipped_hold<'a>(
     aim: &Aim,
 ) -> Option<&'a ObservedHold> {
     let end = log.began_at + nanos(fault_phase_end(scenario.duration));
-    let deadline = end + nanos(OVERTIME);
+    let deadline = end + nanos(scenario.overtime);
     let holds = log.service.locks.holds().iter();
     holds
         .take_while(|hold| hold.from < end)

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::aim;
 use super::scenario::{Fault, Scenario, Timing, duration_for_fault_phase, fault_phase_end};
 
 /// The length of a fault such as a flush, which only has to start before the fault phase ends.
@@ -19,7 +18,7 @@ pub(super) fn describe_shortened_faults(scenario: &Scenario) -> Vec<String> {
     let sufficient = duration_for_fault_phase(last_end.unwrap_or_default());
     let seconds = sufficient.as_secs_f64().ceil();
     scheduled
-        .filter_map(|(fault, period)| describe_cut(fault, period, scenario.duration))
+        .filter_map(|(fault, period)| describe_cut(fault, period, scenario))
         .map(|cut| format!("{cut}; a duration of {seconds}s is sufficient"))
         .collect()
 }
@@ -33,12 +32,13 @@ fn first_period(fault: &Fault) -> Option<Range<Duration>> {
     }
 }
 
-fn describe_cut(fault: &Fault, period: Range<Duration>, duration: Duration) -> Option<String> {
+fn describe_cut(fault: &Fault, period: Range<Duration>, scenario: &Scenario) -> Option<String> {
+    let duration = scenario.duration;
     let at = period.start;
     let planned = period.end - at;
     let end = fault_phase_end(duration);
     let overtime = match fault.aim {
-        Some(_) => aim::OVERTIME,
+        Some(_) => scenario.overtime,
         None => Duration::ZERO,
     };
     // A fault that never starts makes the run inconclusive instead.

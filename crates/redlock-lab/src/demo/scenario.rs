@@ -77,6 +77,7 @@ pub(super) fn draw_scenario(nodes: usize, workers: usize, seed: u64) -> Scenario
         nodes: (0..nodes).map(local_node_name).collect(),
         durability: Durability::default(),
         duration: end + end / FAULT_FREE_DIVISOR,
+        overtime: Duration::ZERO,
         clients: workers,
         instances: 0,
         recovery: None,

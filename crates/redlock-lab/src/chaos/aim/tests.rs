@@ -281,3 +281,14 @@ fn an_aimed_fault_is_postponed_as_far_as_the_other_faults() {
     scene.poll(3000);
     assert!(!scene.aimer.is_idle());
 }
+
+#[test]
+fn the_overtime_lets_each_aimed_fault_wait_for_one_expiry() {
+    let fault = "[[fault]]\nnemesis = 'pause-client'\nwhen = 'holding'\nfor = '1s'\n".repeat(4);
+    let mut scenario = Scenario::of_text(&format!("about = 'x'\nduration = '60s'\n{fault}"));
+    for (ttl, deadline) in [(1, 72), (10, 97), (3600, 117)] {
+        scenario.overtime = overtime(&scenario, Duration::from_secs(ttl));
+        let aimer = Aimer::new(&scenario, 1);
+        assert_eq!(aimer.deadline(&aimer.planned[0]).as_secs(), deadline);
+    }
+}
