@@ -224,7 +224,6 @@ fn a_fault_stays_pending_after_the_fault_phase_only_if_it_never_hit_a_holder() {
     assert!(scene.aimer.is_idle());
 }
 
-/// The bug: the first pause waited for a periodic job's claim to expire, until the run was over.
 #[test]
 fn a_fault_that_waits_for_a_successor_skips_keys_that_are_left_or_outlast_the_run() {
     for (commands, is_skipped) in [
@@ -265,7 +264,7 @@ fn a_fault_is_healed_and_retried_if_its_victim_has_just_left_the_key() {
     let leave = "PEXPIRE tick:1 180000";
     run(&mut scene.log.service.locks, &[0], Some(0), 1001, leave);
     assert!(scene.heals(1050));
-    // The next claim is skipped even before it is left.
+    // The next key is skipped even before it is left.
     scene.take(0, "tick:2", 1060);
     assert_eq!(scene.poll(1061), AimStep::Wait);
     scene.take(1, "a", 1100);

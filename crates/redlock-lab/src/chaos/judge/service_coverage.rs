@@ -80,6 +80,8 @@ pub(super) fn why_aim_missed(
             hold.lock.escape_debug(),
             short(hold.ttl),
         );
+    } else if !log.service.locks.jobs.is_empty() {
+        why += "; run a scheduled job every second";
     }
     Some(why)
 }
