@@ -16,7 +16,8 @@ pub(crate) struct Starvation {
     pub(crate) resource: usize,
     pub(crate) from: u64,
     pub(crate) until: u64,
-    pub(crate) why: String,
+    /// `None` if the client has recorded no reason.
+    pub(crate) why: Option<String>,
 }
 
 impl Starvation {
@@ -51,7 +52,7 @@ pub(super) fn find_starved(
                 resource: first.resource,
                 from,
                 until,
-                why,
+                why: Some(why),
             });
         }
     }
@@ -95,7 +96,7 @@ fn starvation_in_gap(
         resource: gap.resource,
         from: from.max(gap.from),
         until: until.min(gap.until),
-        why: why.unwrap_or_else(|| "it was still waiting".to_owned()),
+        why,
     })
 }
 
