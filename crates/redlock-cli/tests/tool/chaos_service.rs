@@ -88,7 +88,7 @@ fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
         &scene.read("junit.xml"),
         &format!("…a stale write…{output}…"),
     );
-    let story = "instance 0 held lock:x, and was paused from…instance 1 acquired it";
+    let story = "instance 0 was paused from…It held lock:x, which instance 1 acquired";
     let page = format!("…a stale write…class=\"successor\" d=…{story}…{output}…");
     let html = scene.read("report.html");
     assert_like(&html, &page);

@@ -135,8 +135,12 @@ impl Progress {
     pub(super) fn print_fault_applied(&mut self, log: &RunLog, index: usize) {
         let applied = &log.faults[index];
         let mut text = log.describe_fault(&applied.action, applied.name);
-        if let Some(lock) = &applied.aimed_at {
-            text.push_str(&format!(" while holding {}", lock.escape_debug()));
+        let locks = Vec::from_iter(log.locks_hit_by(applied));
+        if !locks.is_empty() {
+            text.push_str(&format!(
+                " while holding {}",
+                locks.join(", ").escape_debug()
+            ));
         }
         self.print_timestamped_line(&text, log);
     }

@@ -77,7 +77,7 @@ pub(super) fn why_aim_missed(
         why += &format!(
             "; it does not wait for {} to expire, whose TTL is {}: give your locks a short TTL, \
              and run a scheduled job every second",
-            hold.lock.escape_debug(),
+            hold.label(),
             short(hold.ttl),
         );
     } else if !log.service.locks.jobs.is_empty() {

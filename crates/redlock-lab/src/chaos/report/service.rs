@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::text::pluralize;
 use super::{ReportData, service_locks};
 use crate::chaos::plan::FaultAction;
+use crate::chaos::run_log::AppliedFault;
 use crate::chaos::service::log::{CheckOutcome, Hit, OutputLine, Source};
 
 /// How many of the last lines of each source a report shows.
@@ -102,7 +103,11 @@ pub(super) fn hits_section(data: ReportData<'_>) -> String {
         let _ = write!(
             rows,
             "<tr><td><b>{number}</b></td><td>{}</td><td class=\"output\">{}</td></tr>",
-            escaped(&describe_hit(data, hit)),
+            escaped(&describe_fault(
+                data,
+                hit.fault,
+                &data.log.all_hits_by(hit.fault)
+            )),
             lines.join("<br>")
         );
     }
@@ -116,43 +121,58 @@ pub(super) fn hits_section(data: ReportData<'_>) -> String {
     )
 }
 
-/// Tells what a fault did to a holder, and what became of its lock.
-pub(super) fn describe_hit(data: ReportData<'_>, hit: Hit<'_>) -> String {
-    let Hit {
-        fault,
-        hold,
-        successor,
-    } = hit;
-    let instances = &data.log.service.instances;
-    let victim = &instances[hold.instance].name;
-    let seconds = |time| format!("{:.2} s", data.seconds_since_start(time));
-    let what = match fault.action {
-        FaultAction::Client { fault, .. } => fault.participle(),
-        FaultAction::Node { .. } | FaultAction::Command { .. } => "hit",
-    };
+/// Tells what a fault did to a holder, and what became of the locks of these `hits`.
+pub(super) fn describe_fault(
+    data: ReportData<'_>,
+    fault: &AppliedFault,
+    hits: &[Hit<'_>],
+) -> String {
     let mut text = format!(
-        "{victim} held {}, and was {what} from {}",
-        hold.lock,
-        seconds(fault.applied_at)
+        "{} was {} from {}",
+        data.log.victim_name(&fault.action),
+        participle(fault),
+        format_moment(data, fault.applied_at)
     );
     if let Some(healed_at) = fault.healed_at {
-        let _ = write!(text, " to {}", seconds(healed_at));
+        let _ = write!(text, " to {}", format_moment(data, healed_at));
     }
-    let _ = match successor {
-        Some(next) => {
-            let name = &instances[next.instance].name;
-            write!(
-                text,
-                ". The lock expired, and {name} acquired it at {}.",
-                seconds(next.from)
-            )
-        }
-        None if hold.is_released || hold.until > data.log.ended_at => {
-            write!(text, ". It kept the lock.")
-        }
-        None => write!(text, ". The lock expired at {}.", seconds(hold.until)),
-    };
+    text.push('.');
+    for hit in hits {
+        let _ = write!(
+            text,
+            " It held {}, {}.",
+            hit.hold.label(),
+            describe_fate(data, *hit)
+        );
+    }
     text
+}
+
+/// Returns the state of a fault's victim, such as "paused".
+pub(super) fn participle(fault: &AppliedFault) -> &'static str {
+    match fault.action {
+        FaultAction::Client { fault, .. } => fault.participle(),
+        FaultAction::Node { .. } | FaultAction::Command { .. } => "hit",
+    }
+}
+
+/// Tells what became of the lock, as a clause about it.
+fn describe_fate(data: ReportData<'_>, hit: Hit<'_>) -> String {
+    match hit.successor {
+        Some(next) => format!(
+            "which {} acquired at {}",
+            data.log.service.instances[next.instance].name,
+            format_moment(data, next.from)
+        ),
+        None if hit.hold.is_released || hit.hold.until > data.log.ended_at => {
+            "and kept it".to_owned()
+        }
+        None => format!("which expired at {}", format_moment(data, hit.hold.until)),
+    }
+}
+
+fn format_moment(data: ReportData<'_>, time: u64) -> String {
+    format!("{:.2} s", data.seconds_since_start(time))
 }
 
 /// Returns the first lines that the victim printed after its lock had expired, and before it held

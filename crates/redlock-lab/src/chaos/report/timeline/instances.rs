@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use redlock_console::picture::tooltip;
 
 use super::super::ReportData;
-use super::super::service::describe_hit;
+use super::super::service::describe_fault;
 use super::super::time_axis::{COLUMNS, LEFT, RIGHT};
 use super::{LABEL_MAX, ROUTE_STRIP_HEIGHT, Timeline, legend, rect_attributes};
 
@@ -29,11 +29,11 @@ impl<'a> LockRows<'a> {
     /// Chooses the locks that were hit most often, and then those that were held most often.
     pub(super) fn of(data: ReportData<'a>) -> Self {
         let mut counts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-        for hit in data.log.hits() {
-            counts.entry(&hit.hold.lock).or_default().0 += 1;
+        for (hit, _) in data.log.numbered_hits() {
+            counts.entry(hit.hold.name()).or_default().0 += 1;
         }
         for hold in data.log.service.locks.holds() {
-            counts.entry(&hold.lock).or_default().1 += 1;
+            counts.entry(hold.name()).or_default().1 += 1;
         }
         let mut named: Vec<&str> = counts.keys().copied().collect();
         let has_others = named.len() > ROWS_MAX;
@@ -84,6 +84,7 @@ impl Timeline<'_> {
             self.y += rows.total_height(1);
         }
         self.draw_hits(top, rows);
+        self.draw_fault_numbers(top, rows);
         self.draw_stalls(top);
         let meanings = rows.meanings();
         let locks = meanings.iter().map(|(class, text)| (&**class, &**text));
@@ -115,7 +116,7 @@ impl Timeline<'_> {
         let mut columns = vec![vec![0.0; COLUMNS]; rows.count()];
         let holds = log.service.locks.holds().iter();
         for hold in holds.filter(|hold| hold.instance == instance) {
-            let row = &mut columns[rows.row_of(&hold.lock)];
+            let row = &mut columns[rows.row_of(hold.name())];
             self.scale.add_period_to_columns(row, hold.from, hold.until);
         }
         for (row, shares) in columns.iter().enumerate() {
@@ -130,20 +131,28 @@ impl Timeline<'_> {
         }
     }
 
-    /// Numbers the faults that hit a holder, and draws the arrows to their successors.
-    fn draw_hits(&mut self, top: f64, rows: &LockRows<'_>) {
+    /// Numbers the faults that hit a holder.
+    fn draw_fault_numbers(&mut self, top: f64, rows: &LockRows<'_>) {
         let data = self.data;
         for (hit, number) in data.log.hits().zip(1..) {
-            let title = tooltip(&describe_hit(data, hit));
-            let row = rows.row_of(&hit.hold.lock);
+            let x = self.scale.x(hit.fault.applied_at) + 2.0;
+            let y = top + rows.total_height(hit.hold.instance) + 10.0;
+            let place = format!("class=\"number\" x=\"{x:.1}\" y=\"{y:.1}\"");
+            self.picture.add("text", place, &number.to_string());
+        }
+    }
+
+    /// Frames the holds that a fault has hit, and draws the arrows to their successors.
+    fn draw_hits(&mut self, top: f64, rows: &LockRows<'_>) {
+        let data = self.data;
+        for (hit, _) in data.log.numbered_hits() {
+            let title = tooltip(&describe_fault(data, hit.fault, &[hit]));
+            let row = rows.row_of(hit.hold.name());
             let lane_top = top + rows.total_height(hit.hold.instance);
             let (x, width) = self.x_and_width(hit.hold.from, hit.hold.until);
             let class = format!("hit lock{row}");
             let frame = rect_attributes(&class, x, lane_top + row_top(row), width, ROW_HEIGHT);
             self.picture.add("rect", frame, &title);
-            let x = self.scale.x(hit.fault.applied_at) + 2.0;
-            let place = format!("class=\"number\" x=\"{x:.1}\" y=\"{:.1}\"", lane_top + 10.0);
-            self.picture.add("text", place, &number.to_string());
             let Some(next) = hit.successor else { continue };
             let middle =
                 |instance| top + rows.total_height(instance) + row_top(row) + ROW_HEIGHT / 2.0;
