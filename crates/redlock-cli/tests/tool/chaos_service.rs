@@ -76,6 +76,7 @@ fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
         "check": { "passed": false, "output": ["a stale write"] },
         "instances": [{ "name": "instance 0" }, { "name": "instance 1", "locks": 1 }],
         "faults": [{ "instance": 0, "client": null, "lock": "lock:x", "taken_by": 1 }],
+        "takeovers": [{ "utc": "20…Z", "lock": "lock:x", "stale": 0, "next": 1 }],
         "command": format!("… --instances 2 --check '{check}' -- sh service.sh"),
     });
     let report = reports(&chaos.finish(), 1, &expected);
@@ -92,10 +93,7 @@ fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
     let page = format!("…a stale write…class=\"successor\" d=…{story}…{output}…");
     let html = scene.read("report.html");
     assert_like(&html, &page);
-    assert_like(
-        &html,
-        "…check the fencing token…<b>Instances</b>…</i>paused…",
-    );
+    assert_like(&html, "…had 1 takeover…<b>Instances</b>…</i>paused…");
     for unused in ["killed", "out of memory", "clock jump", "stalled"] {
         assert!(!html.contains(&format!("</i>{unused}")), "{unused}");
     }

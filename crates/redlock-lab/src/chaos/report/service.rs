@@ -7,7 +7,7 @@ use redlock_console::output::escaped;
 use serde_json::{Value, json};
 
 use super::text::pluralize;
-use super::{ReportData, service_locks};
+use super::{ReportData, service_locks, takeovers};
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::AppliedFault;
 use crate::chaos::service::log::{CheckOutcome, Hit, OutputLine, Source};
@@ -24,13 +24,13 @@ pub(super) fn summary_lines(data: ReportData<'_>) -> Vec<String> {
     let service = &data.log.service;
     let mut lines = Vec::new();
     if !service.instances.is_empty() {
-        let taken_over = data.log.hits().filter(Hit::was_taken_over).count();
         lines.push(format!(
-            "the service acquired {} in {}; {} hit a holder, and in {taken_over} of them another \
-             instance took over the lock",
+            "the service acquired {} in {}; {} of {} hit a holder, and caused {}",
             pluralize(service.locks.holds().len(), "lock"),
             pluralize(service.instances.len(), "instance"),
-            pluralize(data.log.hits().count(), "fault"),
+            data.log.hits().count(),
+            pluralize(data.log.faults.len(), "fault"),
+            pluralize(takeovers::find(data.log).len(), "takeover"),
         ));
         lines.extend(service_locks::text_lines(data));
     }
@@ -62,7 +62,7 @@ pub(super) fn key_figures(data: ReportData<'_>) -> Vec<(String, &'static str)> {
         Some(CheckOutcome::Passed) => "passed",
         Some(CheckOutcome::Failed(_)) => "failed",
     };
-    let taken_over = log.hits().filter(Hit::was_taken_over).count();
+    let taken_over = takeovers::find(log).len();
     let slowest = data.judgement.slowest_service_lock();
     let gap = service_locks::format_gap(slowest.and_then(|lock| lock.longest_gap));
     vec![
@@ -131,10 +131,10 @@ pub(super) fn describe_fault(
         "{} was {} from {}",
         data.log.victim_name(&fault.action),
         participle(fault),
-        format_moment(data, fault.applied_at)
+        data.format_moment(fault.applied_at)
     );
     if let Some(healed_at) = fault.healed_at {
-        let _ = write!(text, " to {}", format_moment(data, healed_at));
+        let _ = write!(text, " to {}", data.format_moment(healed_at));
     }
     text.push('.');
     for hit in hits {
@@ -162,17 +162,13 @@ fn describe_fate(data: ReportData<'_>, hit: Hit<'_>) -> String {
         Some(next) => format!(
             "which {} acquired at {}",
             data.log.service.instances[next.instance].name,
-            format_moment(data, next.from)
+            data.format_moment(next.from)
         ),
         None if hit.hold.is_released || hit.hold.until > data.log.ended_at => {
             "and kept it".to_owned()
         }
-        None => format!("which expired at {}", format_moment(data, hit.hold.until)),
+        None => format!("which expired at {}", data.format_moment(hit.hold.until)),
     }
-}
-
-fn format_moment(data: ReportData<'_>, time: u64) -> String {
-    format!("{:.2} s", data.seconds_since_start(time))
 }
 
 /// Returns the first lines that the victim printed after its lock had expired, and before it held

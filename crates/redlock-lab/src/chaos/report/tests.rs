@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use super::super::against_plain::Variant;
 use super::super::judge::judge_run;
+use super::super::judge::stalls::tests::Scene;
 use super::super::judge::tests::{hit, hold, node, run};
-use super::super::scenario::Scenario;
+use super::super::scenario::{ClientFault, Scenario};
+use super::super::service::log::{Check, CheckOutcome};
 use super::super::target_nodes::{InstanceRoute, NodeSource, Targets};
 use super::*;
 
@@ -183,5 +185,63 @@ fn the_holds_of_an_overlap_are_hatched_and_have_tooltips() {
         "<title>client 1 held chaos:1 from 1.234 s to 3.000 s, with token 2</title>",
     ] {
         assert!(page.contains(tooltip), "{tooltip}");
+    }
+}
+
+/// The first instance is paused with a permit and an account's lock, and the check fails. The
+/// second instance acquires the account's lock at `next_at`. The run begins at 10:00 UTC.
+fn failed_check(next_at: u64) -> Judged {
+    let mut scene = Scene::new();
+    scene.send(0, 1_000, "SET redlock-quorum:slot:3:vendor t NX PX 1000");
+    scene.send(0, 1_000, "SET account t NX PX 1000");
+    scene.send(1, next_at, "SET account t NX PX 1000");
+    let mut log = scene.log;
+    let fault = ClientFault::Pause;
+    hit(
+        &mut log,
+        FaultAction::Client { client: 1, fault },
+        1_100,
+        2_500,
+    );
+    log.faults[1].aimed_at = Some("redlock-quorum:slot:3:vendor".to_owned());
+    log.started_at = log.began_at;
+    log.started_at_unix = Duration::from_secs(1_799_143_200);
+    log.service.check = Some(Check {
+        command: "audit".to_owned(),
+        outcome: CheckOutcome::Failed("exited with code 3".to_owned()),
+    });
+    Judged::new(log)
+}
+
+#[test]
+fn a_failed_check_lists_the_takeovers_of_all_locks_of_a_victim_in_utc() {
+    let judged = failed_check(2_100);
+    let report = judged.data().as_json();
+    let takeover = serde_json::json!({
+        "at": 2.1, "utc": "2027-01-05T10:00:02.100Z", "lock": "account", "stale": 0, "next": 1,
+        "fault": 1, "nemesis": "pause", "resumed_utc": "2027-01-05T10:00:02.500Z",
+    });
+    assert_eq!(report["takeovers"], serde_json::json!([takeover]));
+    assert_eq!(
+        report["faults"][1]["locks"],
+        serde_json::json!(["account", "vendor"])
+    );
+    let page = judged.page();
+    for part in [
+        ">10:00:10.000</text>",
+        "<td>10:00:02.100 (2.10 s)</td><td>account</td><td>first</td><td>second</td>\
+         <td>1: paused</td><td>10:00:02.500 (2.50 s)</td>",
+        "It held a permit of vendor, which expired at 10:00:02.000 (2.00 s). It held account,",
+    ] {
+        assert!(page.contains(part), "{part}");
+    }
+    assert!(!page.contains("slot:") && !report.to_string().contains("slot:"));
+}
+
+#[test]
+fn the_advice_on_a_failed_check_mentions_fencing_only_after_a_takeover() {
+    for (next_at, is_takeover) in [(2_100, true), (9_000, false)] {
+        let text = failed_check(next_at).data().as_text();
+        assert_eq!(text.contains("fencing.md"), is_takeover, "{text}");
     }
 }

@@ -7,7 +7,9 @@ mod violations;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::time::Duration;
 
+use redlock_console::clock::nanos;
 use redlock_console::output::escaped;
 use redlock_console::picture::{Picture, tooltip};
 use redlock_testing::{Clients, FaultDuration, Link, Nemesis};
@@ -23,6 +25,8 @@ use crate::chaos::run_log::{AppliedFault, RunLog};
 use crate::chaos::scenario::ClientFault;
 
 const TOP: f64 = 22.0;
+/// The height of the second line of tick labels, which has the times in UTC.
+const UTC_LINE_HEIGHT: f64 = 16.0;
 const NODE_LANE_HEIGHT: f64 = 16.0;
 const LANE_SPACING: f64 = 4.0;
 const SECTION_SPACE: f64 = 14.0;
@@ -57,7 +61,13 @@ pub(super) fn render(data: ReportData<'_>, findings: &Findings) -> String {
     let [lane, space] = client_lane_height_and_spacing(clients);
     let rows = LockRows::of(data);
     let instances = rows.total_height(data.log.service.instances.len());
-    let above = TOP + instances + GAP_STRIP_HEIGHT + 2.0 * SECTION_SPACE - LANE_SPACING
+    let has_service = !data.log.service.instances.is_empty();
+    let top = if has_service {
+        TOP + UTC_LINE_HEIGHT
+    } else {
+        TOP
+    };
+    let above = top + instances + GAP_STRIP_HEIGHT + 2.0 * SECTION_SPACE - LANE_SPACING
         + nodes as f64 * (NODE_LANE_HEIGHT + LANE_SPACING);
     let height = above + clients as f64 * (lane + space) + 6.0;
     let mut picture = Picture::default();
@@ -71,6 +81,9 @@ pub(super) fn render(data: ReportData<'_>, findings: &Findings) -> String {
         y: TOP,
         clients_top: above,
     };
+    if has_service {
+        timeline.draw_utc_ticks();
+    }
     timeline.draw_instance_lanes(&rows);
     timeline.draw_availability_gaps();
     for node in 0..nodes {
@@ -124,6 +137,19 @@ struct RouteFault {
 }
 
 impl Timeline<'_> {
+    /// Labels the ticks with their times in UTC, for comparison with the service's own timestamps.
+    fn draw_utc_ticks(&mut self) {
+        for (x, seconds) in self.scale.ticks() {
+            let time = self.data.log.began_at + nanos(Duration::from_secs_f64(seconds));
+            let place = format!("class=\"tick utc\" x=\"{x:.1}\" y=\"{:.1}\"", self.y + 6.0);
+            self.picture
+                .add("text", place, &self.data.time_of_day(time));
+        }
+        let place = format!("x=\"0\" y=\"{:.1}\"", self.y + 6.0);
+        self.picture.add("text", place, "UTC");
+        self.y += UTC_LINE_HEIGHT;
+    }
+
     /// Draws the strip that marks the periods in which a wanted lock could not be acquired.
     fn draw_availability_gaps(&mut self) {
         let data = self.data;

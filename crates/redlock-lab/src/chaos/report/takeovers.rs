@@ -1,0 +1,125 @@
+//! The takeovers of a run, among which the user looks for the cause of a failed check. They have
+//! times in UTC, because the service's own data and logs do.
+
+use std::fmt::Write as _;
+
+use redlock_console::output::escaped;
+use serde_json::{Value, json};
+
+use super::ReportData;
+use super::json::round_to_micros;
+use super::service::participle;
+use super::text::pluralize;
+use crate::chaos::run_log::RunLog;
+use crate::chaos::service::locks::ObservedHold;
+use crate::chaos::service::log::Hit;
+
+/// The maximum number of takeovers listed on the page. report.json has all of them.
+const LISTED_MAX: usize = 500;
+
+const OTHER_CAUSES: &str = "work outside the lock, such as a read before the lock is acquired, a \
+    guard that is dropped early, or work that continues after a lock error";
+
+/// An acquisition by another instance during a fault of the lock's holder.
+pub(super) struct Takeover<'a> {
+    stale: Hit<'a>,
+    next: &'a ObservedHold,
+    /// The number of the fault in the timeline.
+    fault_number: usize,
+}
+
+/// Returns the takeovers in the order of time.
+pub(super) fn find(log: &RunLog) -> Vec<Takeover<'_>> {
+    let hits = log.numbered_hits().filter(|(hit, _)| hit.was_taken_over());
+    let mut takeovers = Vec::from_iter(hits.filter_map(|(stale, fault_number)| {
+        Some(Takeover {
+            stale,
+            next: stale.successor?,
+            fault_number,
+        })
+    }));
+    takeovers.sort_by_key(|takeover| takeover.next.from);
+    takeovers
+}
+
+/// Says where to look for the cause of a failed check. Returns `None` if the check has not failed,
+/// or if the run has seen no lock of a service.
+pub(super) fn advice(log: &RunLog) -> Option<String> {
+    log.service.check_failure()?;
+    log.service.locks.holds().first()?;
+    Some(match find(log).len() {
+        0 => format!(
+            "The run had no takeover from a stale holder. If the check is right, look for \
+             {OTHER_CAUSES}."
+        ),
+        count => format!(
+            "The run had {}, which report.html and --json list with times in UTC. Look for a \
+             takeover of the damaged data's lock whose stale instance resumed just before the \
+             damage. One possible cause is then a write that fencing does not protect \
+             (docs/fencing.md). Without such a takeover, look for {OTHER_CAUSES}.",
+            pluralize(count, "takeover")
+        ),
+    })
+}
+
+/// Renders the table of takeovers, if the check has failed.
+pub(super) fn html_section(data: ReportData<'_>) -> String {
+    let takeovers = find(data.log);
+    if takeovers.is_empty() || data.log.service.check_failure().is_none() {
+        return String::new();
+    }
+    let mut rows = String::new();
+    for takeover in takeovers.iter().take(LISTED_MAX) {
+        let cells = takeover.cells(data).map(|cell| escaped(&cell));
+        let _ = write!(rows, "<tr><td>{}</td></tr>", cells.join("</td><td>"));
+    }
+    let more = match takeovers.len().saturating_sub(LISTED_MAX) {
+        0 => String::new(),
+        more => format!("<p>{more} more are in report.json.</p>"),
+    };
+    format!(
+        "<h2>Takeovers</h2>\n<p class=\"legend\">A stale instance can do harm after the takeover. A \
+         paused one does so when it resumes. 0 s is {}, or {:.3} in Unix time.</p>\
+         <table><thead><tr><th>taken over (UTC)</th><th>lock</th><th>stale instance</th>\
+         <th>next instance</th><th>fault</th><th>stale instance resumed (UTC)</th></tr></thead>\
+         <tbody>{rows}</tbody></table>{more}\n",
+        data.utc(data.log.began_at),
+        data.unix_time(data.log.began_at).as_secs_f64(),
+    )
+}
+
+/// Returns the field `takeovers` of report.json.
+pub(super) fn as_json(data: ReportData<'_>) -> Value {
+    let takeovers = find(data.log);
+    takeovers.iter().map(|one| one.as_json(data)).collect()
+}
+
+impl Takeover<'_> {
+    fn cells(&self, data: ReportData<'_>) -> [String; 6] {
+        let Hit { fault, hold, .. } = self.stale;
+        let instances = &data.log.service.instances;
+        let resumed = fault.healed_at.map(|at| data.format_moment(at));
+        [
+            data.format_moment(self.next.from),
+            hold.label(),
+            instances[hold.instance].name.clone(),
+            instances[self.next.instance].name.clone(),
+            format!("{}: {}", self.fault_number, participle(fault)),
+            resumed.unwrap_or_else(|| "never".to_owned()),
+        ]
+    }
+
+    fn as_json(&self, data: ReportData<'_>) -> Value {
+        let Hit { fault, hold, .. } = self.stale;
+        json!({
+            "at": round_to_micros(data.seconds_since_start(self.next.from)),
+            "utc": data.utc(self.next.from),
+            "lock": hold.name(),
+            "stale": hold.instance,
+            "next": self.next.instance,
+            "fault": self.fault_number,
+            "nemesis": fault.name,
+            "resumed_utc": fault.healed_at.map(|at| data.utc(at)),
+        })
+    }
+}
