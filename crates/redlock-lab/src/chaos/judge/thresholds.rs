@@ -39,13 +39,18 @@ impl Thresholds {
         judgement
             .caveats
             .extend(self.describe_unmeasured(judgement, log, scenario));
-        let missed = self.describe_missed(Figures {
+        let of_clients = Figures {
             share: judgement.availability.share * 100.0,
             gap: judgement.availability.longest_gap(),
             losses: judgement.counts.losses,
+            service_gap: None,
+        };
+        judgement.have_clients_failed |= !self.describe_missed(of_clients).is_empty();
+        let missed = self.describe_missed(Figures {
             service_gap: judgement
                 .slowest_service_lock()
                 .and_then(|one| Some((one.longest_gap?, one.lock.as_str()))),
+            ..of_clients
         });
         let failures = log.failed_injections.iter().map(|one| one.at);
         let Some(departed_at) = failures.chain(log.overrun_at).min() else {

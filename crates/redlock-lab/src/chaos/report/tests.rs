@@ -245,3 +245,15 @@ fn the_advice_on_a_failed_check_mentions_fencing_only_after_a_takeover() {
         assert_eq!(text.contains("fencing.md"), is_takeover, "{text}");
     }
 }
+
+#[test]
+fn the_text_about_a_service_has_the_built_in_clients_only_if_they_have_failed() {
+    // After the long wait, the lock counts as stuck.
+    for (acquired_at, is_shown) in [(3_100, false), (38_000, true)] {
+        let mut log = failed_check(2_100).log;
+        hold(&mut log, 0, [3_000, acquired_at, 38_500, 39_000], 1);
+        let judged = Judged::new(log);
+        let text = judged.data().as_text();
+        assert_eq!(text.contains("available"), is_shown, "{text}");
+    }
+}
