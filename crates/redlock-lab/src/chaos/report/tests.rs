@@ -6,7 +6,7 @@ use super::super::against_plain::Variant;
 use super::super::judge::judge_run;
 use super::super::judge::stalls::tests::Scene;
 use super::super::judge::tests::{hit, hold, node, run};
-use super::super::scenario::{ClientFault, Scenario};
+use super::super::scenario::{ClientFault, Overrides, Scenario};
 use super::super::service::log::{Check, CheckOutcome};
 use super::super::target_nodes::{InstanceRoute, NodeSource, Targets};
 use super::*;
@@ -255,5 +255,33 @@ fn the_text_about_a_service_has_the_built_in_clients_only_if_they_have_failed() 
         let judged = Judged::new(log);
         let text = judged.data().as_text();
         assert_eq!(text.contains("available"), is_shown, "{text}");
+    }
+}
+
+/// The lock is in steady use, and has no takeover.
+#[test]
+fn the_last_line_of_a_clean_verdict_says_if_a_long_ttl_has_weakened_the_test() {
+    for (ttl, is_weak) in [(1_500, false), (10_000, true)] {
+        let mut scene = Scene::new();
+        for time in (0..60_000).step_by(500) {
+            scene.send(0, time, &format!("SET account t NX PX {ttl}"));
+            scene.send(0, time + 5, "DEL account");
+        }
+        let mut judged = Judged::new(scene.log);
+        let scenario = Scenario::load("service", &Overrides::default()).unwrap();
+        judged.judgement = judge_run(&judged.log, &judged.run.guarantees, &scenario);
+        judged.judgement.untested.clear();
+        let text = judged.data().as_text();
+        let last = text.lines().next_back().unwrap();
+        assert!(last.starts_with("CLEAN"), "{text}");
+        assert_eq!(
+            last.contains("weak: account had 0 of the 15"),
+            is_weak,
+            "{text}"
+        );
+        assert_eq!(
+            judged.data().warnings().concat().contains("TTL of 1s"),
+            is_weak
+        );
     }
 }
