@@ -27,6 +27,8 @@ use crate::chaos::scenario::ClientFault;
 const TOP: f64 = 22.0;
 /// The height of the second line of tick labels, which has the times in UTC.
 const UTC_LINE_HEIGHT: f64 = 16.0;
+/// The width of such a label.
+const UTC_LABEL_WIDTH: f64 = 80.0;
 const NODE_LANE_HEIGHT: f64 = 16.0;
 const LANE_SPACING: f64 = 4.0;
 const SECTION_SPACE: f64 = 14.0;
@@ -139,7 +141,8 @@ struct RouteFault {
 impl Timeline<'_> {
     /// Labels the ticks with their times in UTC, for comparison with the service's own timestamps.
     fn draw_utc_ticks(&mut self) {
-        for (x, seconds) in self.scale.ticks() {
+        let ticks = self.scale.ticks();
+        for (x, seconds) in ticks.filter(|(x, _)| x + UTC_LABEL_WIDTH / 2.0 <= WIDTH) {
             let time = self.data.log.began_at + nanos(Duration::from_secs_f64(seconds));
             let place = format!("class=\"tick utc\" x=\"{x:.1}\" y=\"{:.1}\"", self.y + 6.0);
             self.picture
