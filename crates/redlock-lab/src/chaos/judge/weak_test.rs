@@ -3,11 +3,13 @@
 use redlock_console::output::{setting, short};
 use redlock_console::settings::any_duration;
 
+use super::super::report::pluralize;
 use super::super::scenario::{Scenario, Until};
 use super::LockFigures;
 
-/// The number of takeovers below which a lock was tested weakly. In the scenario `service`, a
-/// planted lost update was found in all runs with 19 or more, and missed in runs with up to 10.
+/// The number of takeovers below which a lock with a long TTL was tested weakly. In the scenario
+/// `service`, a busy lock has about 20 with a TTL of 1 s. With 10 s it has up to 10, and a planted
+/// lost update was then missed with six seeds of six.
 const TAKEOVERS_MIN: usize = 15;
 /// How many times the scenario's TTL a lock may have. `redlock run` adds half of the TTL.
 const TTL_FACTOR_MAX: u32 = 2;
@@ -30,11 +32,11 @@ pub(super) fn describe_weak_test(locks: &[LockFigures], scenario: &Scenario) -> 
             && lock.takeovers < TAKEOVERS_MIN
     })?;
     Some(format!(
-        "the test of your service was weak: {} had {} of the {TAKEOVERS_MIN} takeovers that a good \
-         test needs, because each waits for its TTL of {}. Give it a TTL of {intended} (in `--set`, a \
-         container's REDLOCK_TTL or your code), or raise --duration",
+        "the test of your service was weak: {} had only {}, because a fault must outlast its TTL of \
+         {}. Give it a TTL of {intended} (with `--set`, a container's REDLOCK_TTL or your code), or \
+         raise --duration",
         weak.lock.escape_debug(),
-        weak.takeovers,
+        pluralize(weak.takeovers, "takeover"),
         short(weak.ttl),
         intended = setting(intended),
     ))

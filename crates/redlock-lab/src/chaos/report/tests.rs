@@ -275,7 +275,7 @@ fn the_last_line_of_a_clean_verdict_says_if_a_long_ttl_has_weakened_the_test() {
         let last = text.lines().next_back().unwrap();
         assert!(last.starts_with("CLEAN"), "{text}");
         assert_eq!(
-            last.contains("weak: account had 0 of the 15"),
+            last.contains("weak: account had only 0 takeovers"),
             is_weak,
             "{text}"
         );
