@@ -133,8 +133,8 @@ pub(super) fn describe_fault(
         participle(fault),
         data.format_moment(fault.applied_at)
     );
-    if let Some(healed_at) = fault.healed_at {
-        let _ = write!(text, " to {}", data.format_moment(healed_at));
+    if let Some(resumed_at) = fault.resumed_at {
+        let _ = write!(text, " to {}", data.format_moment(resumed_at));
     }
     text.push('.');
     for hit in hits {

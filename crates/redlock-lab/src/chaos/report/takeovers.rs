@@ -53,10 +53,10 @@ pub(super) fn advice(log: &RunLog) -> Option<String> {
              {OTHER_CAUSES}."
         ),
         count => format!(
-            "The run had {}, which report.html and --json list with times in UTC. Look for a \
-             takeover of the damaged data's lock whose stale instance resumed just before the \
-             damage. One possible cause is then a write that fencing does not protect \
-             (docs/fencing.md). Without such a takeover, look for {OTHER_CAUSES}.",
+            "The run had {}, which report.html and --json list with times in UTC. Find the last \
+             takeover of the damaged data's lock before the damage. If its stale instance did the \
+             damage, one possible cause is a write without fencing (docs/fencing.md). Otherwise \
+             look for {OTHER_CAUSES}.",
             pluralize(count, "takeover")
         ),
     })
@@ -98,7 +98,7 @@ impl Takeover<'_> {
     fn cells(&self, data: ReportData<'_>) -> [String; 6] {
         let Hit { fault, hold, .. } = self.stale;
         let instances = &data.log.service.instances;
-        let resumed = fault.healed_at.map(|at| data.format_moment(at));
+        let resumed = fault.resumed_at.map(|at| data.format_moment(at));
         [
             data.format_moment(self.next.from),
             hold.label(),
@@ -119,7 +119,7 @@ impl Takeover<'_> {
             "next": self.next.instance,
             "fault": self.fault_number,
             "nemesis": fault.name,
-            "resumed_utc": fault.healed_at.map(|at| data.utc(at)),
+            "resumed_utc": fault.resumed_at.map(|at| data.utc(at)),
         })
     }
 }

@@ -147,6 +147,7 @@ impl Runner<'_> {
                 at,
                 result,
             };
+            self.log.faults[fault_index].resumed_at = Some(at);
             let action = self.log.faults[fault_index].action.clone();
             if let FaultAction::Client {
                 client,
