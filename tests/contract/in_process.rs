@@ -154,3 +154,15 @@ async fn a_lock_takes_two_round_trips_from_one_process_to_the_next() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn remove_ends_all_permits_of_a_semaphore() {
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let permits = join_all((0..64).map(|_| redlock.permit(KEY, 64).into_future())).await;
+    cluster.remove(KEY);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    for permit in permits {
+        assert!(matches!(permit.unwrap().check(), Err(Loss::Denied { .. })));
+    }
+}
