@@ -145,6 +145,10 @@ fn outdated_clients_are_named_and_the_current_list_is_not_blamed() {
     scene
         .run(&format!("doctor --sample=0s {new}"))
         .prints(69, remedy);
+    scene.run(&format!("members {both}")).prints(
+        1,
+        "…too late: If you have deployed the new list, repeat this command with only that list…",
+    );
 }
 
 /// The bug: "steady: nothing to do" while two lists were in use, and no mention of the clients of
