@@ -31,7 +31,7 @@ fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a UTF-8 or UTF-16 text file of at most `bytes_max` bytes.
+/// Reads a text file of at most `bytes_max` bytes: UTF-8, or UTF-16 with a byte order mark.
 ///
 /// # Errors
 ///
@@ -39,14 +39,12 @@ fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 #[cfg(feature = "config")]
 pub(super) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let bytes = read_bytes(path, bytes_max)?;
-    // Windows tools save UTF-16, with or without a byte order mark. A settings file begins with an
-    // ASCII character, so without the mark, a zero in the first two bytes reveals UTF-16.
-    let unmarked = match &bytes[..] {
-        [1..=127, 0, ..] => encoding_rs::UTF_16LE,
-        [0, 1..=127, ..] => encoding_rs::UTF_16BE,
-        _ => encoding_rs::UTF_8,
-    };
-    let (text, _, is_malformed) = unmarked.decode(&bytes);
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if text.contains('\0') {
+        return Err(io::Error::other(
+            "not UTF-8: has zero bytes, like UTF-16 without a byte order mark; save it as UTF-8",
+        ));
+    }
     // A replacement character in `key_prefix` would give this client other locks than the rest.
     if is_malformed {
         return Err(io::Error::other("not UTF-8; save it as UTF-8"));

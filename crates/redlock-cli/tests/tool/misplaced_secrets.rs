@@ -207,7 +207,7 @@ fn search_arguments(search: &mut Search) {
         assert!(searched.iter().any(|one| one == expected), "{searched:?}");
     }
     for text in search.texts("", NOTATIONS.len()) {
-        // The no-break space is an error only for `tune --write`.
+        // The no-break space is a syntax error in the line of the password.
         let file = format!(
             "\u{a0}password = {text:?}\nnodes = '{}'",
             scene.cluster.url(0)

@@ -104,6 +104,7 @@ impl<'a> SourceFile<'a> {
     pub(super) fn take_errors(&self) -> Vec<ScenarioError> {
         let mut mistakes = self.errors.take();
         mistakes.sort();
+        mistakes.dedup();
         mistakes.truncate(ERRORS_MAX + 1);
         if let Some(first_omitted) = mistakes.get_mut(ERRORS_MAX) {
             first_omitted.text =
