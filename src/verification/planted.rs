@@ -81,6 +81,9 @@ pub(crate) enum Fault {
     /// Queue entries of dead clients are kept while the lock is held, so a waiter behind many such
     /// entries sleeps for minutes.
     DeadEntriesCount,
+    /// A try for a read lock or a permit joins the queue instead of making an inquiry, so
+    /// simultaneous tries mistake each other for waiters.
+    TriesJoinQueue,
 }
 
 #[cfg(all(redlock_planted, not(debug_assertions)))]
@@ -116,7 +119,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 31] = [
+    pub(crate) const ALL: [Self; 32] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -148,5 +151,6 @@ impl Fault {
         Self::LostWakeUp,
         Self::LostNotification,
         Self::DeadEntriesCount,
+        Self::TriesJoinQueue,
     ];
 }
