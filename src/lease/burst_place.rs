@@ -19,8 +19,8 @@ pub(crate) struct BurstPlace<'a> {
     coordinator: &'a Arc<Coordinator>,
     request: &'a LockRequest<'a>,
     member: BurstMember<'a>,
-    /// Whether the next attempt counts as refused.
-    gives_way: bool,
+    /// The step that has ended the wait for the next attempt.
+    pub(crate) turn: BurstStep,
 }
 
 impl<'a> BurstPlace<'a> {
@@ -29,7 +29,7 @@ impl<'a> BurstPlace<'a> {
             coordinator,
             request,
             member: BurstMember::new(request.claim),
-            gives_way: false,
+            turn: BurstStep::Attempt,
         }
     }
 
@@ -51,7 +51,7 @@ impl<'a> BurstPlace<'a> {
             let mut waker = || Arc::clone(woken.get_or_insert_with(|| Arc::new(Notify::new())));
             let step =
                 queues.update(|local| self.member.next_step(local, &mut waker, deadline, now));
-            self.gives_way = step == BurstStep::GiveWay;
+            self.turn = step;
             let until = match step {
                 BurstStep::Attempt | BurstStep::GiveWay => return Ok(now),
                 BurstStep::Sleep(until) => until,
@@ -73,7 +73,7 @@ impl<'a> BurstPlace<'a> {
         how: TryAttempt,
     ) -> Result<Arc<SharedLease>, AttemptFailure> {
         let coordinator = self.coordinator;
-        if std::mem::take(&mut self.gives_way) {
+        if std::mem::replace(&mut self.turn, BurstStep::Attempt) == BurstStep::GiveWay {
             coordinator.drain.check(self.request.cutoff)?;
             return Err(contention_error(coordinator, self.request.claim).into());
         }
