@@ -7,7 +7,6 @@ use redlock_console::output::setting;
 use redlock_console::settings::{duration_setting, value_of};
 use redlock_quorum::Settings;
 
-use super::proposals::clock_drift_factor;
 use super::rules::{self, Verdict};
 
 /// Returns a warning for each setting that would be wrong even with perfect clocks and no latency.
@@ -27,7 +26,7 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
             setting(proposal),
         ));
     }
-    let factor = clock_drift_factor(settings);
+    let factor = settings.clock_drift_factor();
     if let Verdict::Unsafe(proposal) = rules::judge_clock_drift_factor(factor, 0.0) {
         warnings.push(format!(
             "clock_drift_factor: {factor} does not cover the drift of a clock that NTP is \
