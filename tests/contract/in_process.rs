@@ -166,3 +166,14 @@ async fn remove_ends_all_permits_of_a_semaphore() {
         assert!(matches!(permit.unwrap().check(), Err(Loss::Denied { .. })));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_full_semaphore_names_its_permits() {
+    let redlock = InProcessCluster::new().connect().await;
+    let semaphore = redlock.semaphore(KEY, 2).unwrap();
+    let _permits = join_all([semaphore.acquire(), semaphore.acquire()]).await;
+    for refused in [semaphore.try_acquire().await, semaphore.acquire().await] {
+        let message = refused.unwrap_err().to_string();
+        assert!(message.contains("no free permit"), "{message}");
+    }
+}
