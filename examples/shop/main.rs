@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use redlock_quorum::{ExtendError, Guard, LockError, Loss, Redlock};
+use redlock_quorum::{Guard, LockError, Redlock};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
@@ -84,7 +84,7 @@ impl Shop {
                 continue;
             };
             // A lock error is normal while nodes are down, so only this order fails.
-            let error = into_lock_error(error)?;
+            let error = LockError::find(error.as_ref()).ok_or(error)?;
             println!("{error}");
             let is_outage = matches!(error.reason(), LockError::NoQuorum { .. });
             if self.mistake == Mistake::EndsOnError
@@ -174,15 +174,6 @@ impl Shop {
             println!("lost the leadership, and stopped sending mail");
         }
     }
-}
-
-/// Fails with any error that is not the lock's. `check` and `extend` report a lost lock with types of
-/// their own, which anyhow does not convert.
-fn into_lock_error(error: anyhow::Error) -> Result<LockError> {
-    error
-        .downcast::<LockError>()
-        .or_else(|error| error.downcast::<Loss>().map(LockError::from))
-        .or_else(|error| error.downcast::<ExtendError>().map(LockError::from))
 }
 
 /// Returns one of the two products, or both in any order.
