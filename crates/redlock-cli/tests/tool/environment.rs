@@ -15,8 +15,7 @@ fn a_nested_run_of_another_key_succeeds_under_each_kind_of_lock() {
     }
 }
 
-/// Earlier clients mistake `REDLOCK_SLOT` for a setting. No client reads a variable that begins
-/// with `REDLOCKRUN_` as a setting.
+/// No client reads a variable that begins with `REDLOCKRUN_` as a setting.
 #[test]
 fn the_command_gets_redlockrun_variables_and_equal_redlock_aliases() {
     let scene = Scene::new(1);

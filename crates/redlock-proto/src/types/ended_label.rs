@@ -33,8 +33,7 @@ impl<'a> EndedLabel<'a> {
     }
 }
 
-/// Formats the label that replaces the owner label in the token. Older clients display it as the
-/// owner.
+/// Formats the label that replaces the owner label in the token.
 impl fmt::Display for EndedLabel<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
