@@ -37,11 +37,11 @@ fn a_printed_break_removes_only_the_lock_of_its_own_configuration() {
     let scene = two_configurations();
     let url = scene.cluster.url(0);
     let file = "redlock run --config redlock.toml";
-    let keys = ["job", "a:job", "b job", "c:job"];
+    let keys = ["job", "a:job", "b :job", "c:job"];
     for (run, own) in [
         (file.to_owned(), "a:job"),
         ("REDLOCK_CONFIG=redlock.toml redlock run".into(), "a:job"),
-        (format!("REDLOCK_KEY_PREFIX='b ' {file}"), "b job"),
+        (format!("REDLOCK_KEY_PREFIX='b :' {file}"), "b :job"),
         (format!("{file} --set key_prefix="), "job"),
         (format!("REDLOCK_NODES={url} redlock run"), "job"),
         (
