@@ -18,6 +18,10 @@ fn scenario_errors_have_a_cause_and_a_location() {
             "t.toml:4:8: work.hold: \"fast\"; must be a duration with a unit",
         ),
         (
+            "[work]\nhold = \"4M\"",
+            "work.hold: \"4M\"; the unit M is ambiguous",
+        ),
+        (
             "[work]\nshortest_ttl = \"5ms\"",
             "work.shortest_ttl: \"5ms\"; must be at least 10ms",
         ),
