@@ -81,9 +81,9 @@ pub(crate) enum Fault {
     /// Queue entries of dead clients are kept while the lock is held, so a waiter behind many such
     /// entries sleeps for minutes.
     DeadEntriesCount,
-    /// A try for a read lock or a permit joins the queue instead of making an inquiry, so
-    /// simultaneous tries mistake each other for waiters.
-    TriesJoinQueue,
+    /// A try gives up without asking the queue node if the lock is marked as wanted, so clients
+    /// that were refused once stay refused.
+    MarkRefusesTry,
 }
 
 #[cfg(all(redlock_planted, not(debug_assertions)))]
@@ -151,6 +151,6 @@ impl Fault {
         Self::LostWakeUp,
         Self::LostNotification,
         Self::DeadEntriesCount,
-        Self::TriesJoinQueue,
+        Self::MarkRefusesTry,
     ];
 }
