@@ -100,6 +100,15 @@ fn run_waits_out_a_quarantine_with_one_notice_if_its_wait_limit_is_long_enough()
     assert_eq!(message.len(), 1, "{ended:?}");
 }
 
+/// Such a job waits in two steps, of which the first is shorter than the quarantine.
+#[test]
+fn a_job_with_a_short_hold_reports_the_quarantine_that_it_waits_out() {
+    let scene = Scene::new(1);
+    scene.restart(&[0], Data::Lost);
+    let waits = "redlock: waiting another … s for nodes in quarantine…";
+    run(&scene, "--hold-at-least=2s").tells(0, waits);
+}
+
 /// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop
 /// after a restart in docs/operations.md only observed the nodes, and never ended.
 #[test]
