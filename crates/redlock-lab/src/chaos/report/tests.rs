@@ -265,6 +265,8 @@ fn the_last_line_of_a_clean_verdict_says_if_a_long_ttl_has_weakened_the_test() {
         let mut scene = Scene::new();
         for time in (0..60_000).step_by(500) {
             scene.send(0, time, &format!("SET account t NX PX {ttl}"));
+            // As `--hold-at-least` does at the end of a job.
+            scene.send(0, time + 2, "PEXPIRE account 5000");
             scene.send(0, time + 5, "DEL account");
         }
         let mut judged = Judged::new(scene.log);
