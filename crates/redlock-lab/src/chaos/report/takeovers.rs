@@ -10,7 +10,9 @@ use super::ReportData;
 use super::json::round_to_micros;
 use super::service::participle;
 use super::text::pluralize;
+use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::RunLog;
+use crate::chaos::scenario::ClientFault;
 use crate::chaos::service::locks::ObservedHold;
 use crate::chaos::service::log::Hit;
 
@@ -95,10 +97,23 @@ pub(super) fn as_json(data: ReportData<'_>) -> Value {
 }
 
 impl Takeover<'_> {
+    /// When the stale holder went on with its work. A killed one never does, although its instance
+    /// is restarted.
+    fn resumed_at(&self) -> Option<u64> {
+        let Hit { fault, .. } = self.stale;
+        match fault.action {
+            FaultAction::Client {
+                fault: ClientFault::Kill,
+                ..
+            } => None,
+            _ => fault.resumed_at,
+        }
+    }
+
     fn cells(&self, data: ReportData<'_>) -> [String; 6] {
         let Hit { fault, hold, .. } = self.stale;
         let instances = &data.log.service.instances;
-        let resumed = fault.resumed_at.map(|at| data.format_moment(at));
+        let resumed = self.resumed_at().map(|at| data.format_moment(at));
         [
             data.format_moment(self.next.from),
             hold.label(),
@@ -119,7 +134,7 @@ impl Takeover<'_> {
             "next": self.next.instance,
             "fault": self.fault_number,
             "nemesis": fault.name,
-            "resumed_utc": fault.resumed_at.map(|at| data.utc(at)),
+            "resumed_utc": self.resumed_at().map(|at| data.utc(at)),
         })
     }
 }

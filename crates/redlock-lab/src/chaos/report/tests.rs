@@ -239,6 +239,15 @@ fn a_failed_check_lists_the_takeovers_of_all_locks_of_a_victim_in_utc() {
 }
 
 #[test]
+fn a_killed_holder_never_resumes() {
+    let mut log = failed_check(2_100).log;
+    let fault = ClientFault::Kill;
+    log.faults[1].action = FaultAction::Client { client: 1, fault };
+    let page = Judged::new(log).page();
+    assert!(page.contains("<td>1: killed</td><td>never</td>"), "{page}");
+}
+
+#[test]
 fn the_advice_on_a_failed_check_mentions_fencing_only_after_a_takeover() {
     for (next_at, is_takeover) in [(2_100, true), (9_000, false)] {
         let text = failed_check(next_at).data().as_text();
