@@ -5,7 +5,6 @@ use tokio::process::Command;
 
 /// The value that [`Settings::effective`] shows in place of a password.
 const MASKED: &str = "***";
-const QUOTES: [char; 2] = ['"', '\''];
 
 /// Changes to the environment that a command inherits. Has no `Debug`, because URLs hold passwords.
 #[derive(Clone, Default)]
@@ -30,17 +29,11 @@ impl Environment {
                 added.push((setting.variable(), value));
             }
         }
-        if Self::withholds_prefix(settings) {
+        // The library would refuse the variable, so the service must have this prefix in its file.
+        if !settings.has_plain_prefix() {
             added.retain(|(variable, _)| variable != "REDLOCK_KEY_PREFIX");
         }
         Self { removed, added }
-    }
-
-    /// Whether commands do not get the key prefix. The library refuses a variable that is enclosed
-    /// in quotes, so a service can have such a prefix only from its own file or code.
-    pub(crate) fn withholds_prefix(settings: &Settings) -> bool {
-        let prefix = settings.key_prefix().trim();
-        prefix.starts_with(QUOTES) && prefix.ends_with(QUOTES)
     }
 
     /// Returns the name of a password setting that commands do not get, because it does not come
@@ -86,8 +79,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_in_quotes_is_not_passed_as_a_variable() {
-        for (prefix, is_passed) in [("app:", true), ("\"app:\"", false), ("'app:'", false)] {
+    fn a_prefix_that_the_library_would_refuse_is_not_passed_as_a_variable() {
+        for (prefix, is_passed) in [("app:", true), ("\"app:\"", false), ("app: ", false)] {
             let builder = Redlock::builder().nodes(["redis://127.0.0.1:1"]);
             let settings = builder.key_prefix(prefix).settings().unwrap();
             let variable = ("REDLOCK_KEY_PREFIX".to_owned(), prefix.to_owned());
