@@ -36,20 +36,20 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 impl Dialer {
     /// Finds out whether the node's address also leads to a master other than the one behind
-    /// `connection`. A server whose node record has the same id does not count: it is a replica of
+    /// `mux`. A server whose node record has the same id does not count: it is a replica of
     /// that master, or has replaced it in a failover.
     ///
     /// Probe connections may be refused or hang, so they have a timeout. The timeout grows with the
-    /// time since `began`, when `connection` was opened, because a busy server is equally slow for
+    /// time since `began`, when `mux` was opened, because a busy server is equally slow for
     /// every connection.
     pub(super) async fn probe(
         &self,
         plan: ProbePlan,
         login: &Login,
-        connection: &Multiplexer,
+        mux: &Multiplexer,
         began: Moment,
     ) -> ProbeResult {
-        let context = &*self.config;
+        let context = &*self.context;
         let Some(address) = context.connector.address_to_probe() else {
             return ProbeResult::OneMaster;
         };
@@ -57,8 +57,8 @@ impl Dialer {
         let took = began.until(context.env.now());
         let must_probe = match plan {
             ProbePlan::Skip => false,
-            ProbePlan::AwaitOthers => !self.await_other_probe(connection, &key, began).await,
-            ProbePlan::RelyOnOthers => claim_probe(connection, &key).await == ProbeState::MustProbe,
+            ProbePlan::AwaitOthers => !self.await_other_probe(mux, &key, began).await,
+            ProbePlan::RelyOnOthers => claim_probe(mux, &key).await == ProbeState::MustProbe,
             ProbePlan::Probe | ProbePlan::ProbeSuspect => true,
         };
         if !must_probe {
@@ -84,36 +84,36 @@ impl Dialer {
         let found = tokio::select! {
             biased;
             found = probing => Some(found),
-            () = wait_for_probe_timeout(connection, context.connect_timeout / 2 + took * 2) => None,
+            () = wait_for_probe_timeout(mux, context.connect_timeout / 2 + took * 2) => None,
         };
         let result = found.unwrap_or(plan.result_after_timeout());
         if context.is_read_only {
             return result;
         }
         if result == ProbeResult::SeveralMasters {
-            store_probe_state(connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
+            store_probe_state(mux, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         } else if has_connected {
-            store_probe_state(connection, &key, ONE_MASTER, RESULT_TTL_MS).await;
+            store_probe_state(mux, &key, ONE_MASTER, RESULT_TTL_MS).await;
         } else if found.is_some() {
             // The server refuses further connections. Marking it as suspect makes all waiting
             // clients probe at once, instead of one after the other.
-            store_probe_state(connection, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
+            store_probe_state(mux, SUSPICION_KEY, "", RUNNING_TTL_MS).await;
         }
         result
     }
 
     /// Waits for the result of another client's probe of the address. Returns `true` if that probe
     /// has found only this master, and `false` if this client has to probe.
-    async fn await_other_probe(&self, connection: &Multiplexer, key: &str, began: Moment) -> bool {
+    async fn await_other_probe(&self, mux: &Multiplexer, key: &str, began: Moment) -> bool {
         loop {
-            match claim_probe(connection, key).await {
+            match claim_probe(mux, key).await {
                 ProbeState::OneMaster => return true,
                 ProbeState::MustProbe | ProbeState::Unknown => return false,
                 ProbeState::Running => {}
             }
             // Poll about twice per probe. A probe takes about as long as our own connection has
             // taken since `began`.
-            let interval = began.until(self.config.env.now()) / 2;
+            let interval = began.until(self.context.env.now()) / 2;
             tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
     }
@@ -122,18 +122,18 @@ impl Dialer {
     /// `id`; `None` if the connection or the request fails.
     async fn reaches_another_master(&self, login: &Login, id: &str) -> Option<bool> {
         let dialed = self.dial(login).await.ok()?;
-        let is_another = read_record_id(&dialed.connection).await?.as_deref() != Some(id);
-        if is_another && !self.config.is_read_only {
-            store_probe_state(&dialed.connection, SUSPICION_KEY, "", RESULT_TTL_MS).await;
+        let is_another = read_record_id(&dialed.mux).await?.as_deref() != Some(id);
+        if is_another && !self.context.is_read_only {
+            store_probe_state(&dialed.mux, SUSPICION_KEY, "", RESULT_TTL_MS).await;
         }
         Some(is_another)
     }
 }
 
 /// Reads the id of the server's node record, if it has one; `None` if the request fails.
-async fn read_record_id(connection: &Multiplexer) -> Option<Option<String>> {
+async fn read_record_id(mux: &Multiplexer) -> Option<Option<String>> {
     let ask = Request::new("HMGET", ReplyShape::ListOf(1)).arg(internal_key(RECORD_KEY));
-    let Ok(Value::Array(ids)) = connection.request(&ask.arg("id")).await else {
+    let Ok(Value::Array(ids)) = mux.request(&ask.arg("id")).await else {
         return None;
     };
     Some(
@@ -148,23 +148,21 @@ fn result_key(address: &str) -> String {
     format!("probed:{address}")
 }
 
-/// Completes when a probe should time out: after `limit`, plus as many round trips on `connection`
+/// Completes when a probe should time out: after `limit`, plus as many round trips on `mux`
 /// as a probe takes. A fixed timeout is too short when many clients start at once: the first client
 /// connects quickly, but its probe connections queue up behind all other clients.
-async fn wait_for_probe_timeout(connection: &Multiplexer, limit: Duration) {
+async fn wait_for_probe_timeout(mux: &Multiplexer, limit: Duration) {
     tokio::time::sleep(limit).await;
     for _ in 0..PROBE_ROUND_TRIPS {
-        let _ = connection.request(&read_time()).await;
+        let _ = mux.request(&read_time()).await;
     }
 }
 
 /// Stores a value for the other clients of this server. An error is ignored: it only changes how
 /// often other clients probe.
-async fn store_probe_state(connection: &Multiplexer, key: &str, value: &str, ttl_ms: u32) {
+async fn store_probe_state(mux: &Multiplexer, key: &str, value: &str, ttl_ms: u32) {
     let set = Request::new("SET", ReplyShape::Okay).arg(internal_key(key));
-    let _ = connection
-        .request(&set.arg(value).arg("PX").arg(ttl_ms))
-        .await;
+    let _ = mux.request(&set.arg(value).arg("PX").arg(ttl_ms)).await;
 }
 
 /// The state of the probe of one address, as stored on one server.
@@ -182,7 +180,7 @@ enum ProbeState {
 
 /// Reads the probe state stored under `key`. If there is none, marks a probe as running, so that
 /// other clients wait for this client's probe.
-async fn claim_probe(connection: &Multiplexer, key: &str) -> ProbeState {
+async fn claim_probe(mux: &Multiplexer, key: &str) -> ProbeState {
     let read = |key| Request::new("GET", ReplyShape::TextOrNil).arg(internal_key(key));
     let claim = Request::new("SET", ReplyShape::OkayOrNil).arg(internal_key(key));
     let claim = claim.arg("").arg("NX").arg("PX").arg(RUNNING_TTL_MS);
@@ -191,7 +189,7 @@ async fn claim_probe(connection: &Multiplexer, key: &str) -> ProbeState {
         .push(&read(SUSPICION_KEY))
         .push(&claim)
         .push(&read(key));
-    match &connection.request_all(pipeline).await.unwrap_or_default()[..] {
+    match &mux.request_all(pipeline).await.unwrap_or_default()[..] {
         [Value::BulkString(_), ..] | [_, Value::Okay, _] => ProbeState::MustProbe,
         [Value::Nil, _, Value::BulkString(found)] if found == ONE_MASTER.as_bytes() => {
             ProbeState::OneMaster

@@ -24,14 +24,14 @@ const SHARDED: &str = "the database has several shards, and refuses scripts whos
 /// # Errors
 ///
 /// The reason why the server must not vote, or the failure of a request.
-pub(super) async fn check(connection: &Multiplexer) -> Result<(), NodeFailure> {
-    if is_active_active(connection).await? {
+pub(super) async fn check(mux: &Multiplexer) -> Result<(), NodeFailure> {
+    if is_active_active(mux).await? {
         return Err(classify_errors::refused(ACTIVE_ACTIVE));
     }
     let [eval, text] = COMPATIBILITY.eval_args();
     let [string, set] = SCRATCH_KEYS.map(internal_key);
     let test = Request::new(eval, ReplyShape::Text).arg(text).arg(2);
-    let reply = connection.request(&test.arg(string).arg(set)).await;
+    let reply = mux.request(&test.arg(string).arg(set)).await;
     let reply = reply.map_err(|error| {
         // Proxies send this word either as the error's code, or in the message of an `ERR`.
         let detail = error.detail().unwrap_or_default();
@@ -53,9 +53,9 @@ pub(super) async fn check(connection: &Multiplexer) -> Result<(), NodeFailure> {
 
 /// Whether the server is an Active-Active database of Redis Enterprise, which has a section `crdt`
 /// in `INFO`. Other servers reply with an empty text, or with an error.
-async fn is_active_active(connection: &Multiplexer) -> Result<bool, NodeFailure> {
+async fn is_active_active(mux: &Multiplexer) -> Result<bool, NodeFailure> {
     let info = Request::new("INFO", ReplyShape::Text).arg("crdt");
-    let reply = match connection.request(&info).await {
+    let reply = match mux.request(&info).await {
         Err(error) if error.code() == Some("ERR") => Value::Nil,
         reply => reply.map_err(classify_errors::from_connect_error)?,
     };

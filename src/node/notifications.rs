@@ -49,7 +49,7 @@ impl Notifications {
 
     /// Subscribes to our channel, after a test message has checked that we may publish on it. Logs
     /// a warning once per client if either command fails.
-    pub(super) async fn subscribe(&self, connection: &Multiplexer, node: &str) -> Subscription {
+    pub(super) async fn subscribe(&self, mux: &Multiplexer, node: &str) -> Subscription {
         let channel = self.channel.as_str();
         let subscribe = Request::new("SUBSCRIBE", ReplyShape::Subscribed).arg(channel);
         let publish = Request::new("PUBLISH", ReplyShape::Number(0, i64::MAX))
@@ -57,8 +57,7 @@ impl Notifications {
             .arg("");
         // The server receives `PUBLISH` before `SUBSCRIBE`, so the test message is not delivered to
         // us.
-        let (published, subscribed) =
-            join(connection.request(&publish), connection.request(&subscribe)).await;
+        let (published, subscribed) = join(mux.request(&publish), mux.request(&subscribe)).await;
         match subscribed.and(published) {
             Ok(_) => Subscription::Active,
             Err(error) => {

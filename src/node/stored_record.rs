@@ -90,21 +90,23 @@ impl StoredRecord {
     pub(super) async fn write_if_unchanged(
         &self,
         record: &NodeRecord,
-        connection: &Multiplexer,
+        mux: &Multiplexer,
     ) -> Result<WriteOutcome, NodeFailure> {
         let replaced = self.record.as_deref().map(encode_record);
         let replaced = replaced.as_ref().unwrap_or(&self.leftover_fields);
         let (gone, changed) = diff_fields(replaced, encode_record(record));
-        let part = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD_KEY));
-        let part = self.version.iter().fold(part, ScriptCall::arg);
-        let part = gone
+        let script_call = ScriptCall::new(&WRITE_RECORD, 256).key(&internal_key(RECORD_KEY));
+        let script_call = self.version.iter().fold(script_call, ScriptCall::arg);
+        let script_call = gone
             .iter()
-            .fold(part.arg(gone.len() as u64), ScriptCall::arg);
-        let part = changed
+            .fold(script_call.arg(gone.len() as u64), ScriptCall::arg);
+        let script_call = changed
             .iter()
-            .fold(part, |part, (name, text)| part.arg(name).arg(text));
-        let write = Command::new(part, |replies| replies.parse("EVALSHA"));
-        Ok(if connection.send(write).await? {
+            .fold(script_call, |script_call, (name, text)| {
+                script_call.arg(name).arg(text)
+            });
+        let write = Command::new(script_call, |replies| replies.parse("EVALSHA"));
+        Ok(if mux.send(write).await? {
             WriteOutcome::Written
         } else {
             WriteOutcome::Outdated
@@ -115,19 +117,16 @@ impl StoredRecord {
 /// Applies `change` to the node's record, retrying on conflicts. Does nothing if the node has no
 /// record.
 pub(super) async fn update_record(
-    connection: &Multiplexer,
+    mux: &Multiplexer,
     change: impl Fn(&NodeRecord) -> NodeRecord,
 ) -> Result<(), NodeFailure> {
     for _ in 0..WRITE_TRIES_MAX {
-        let reply = connection.request(&read_request()).await;
+        let reply = mux.request(&read_request()).await;
         let stored = StoredRecord::parse(&reply.map_err(classify_errors::from_command_error)?)?;
         let Some(record) = &stored.record else {
             return Ok(());
         };
-        match stored
-            .write_if_unchanged(&change(record), connection)
-            .await?
-        {
+        match stored.write_if_unchanged(&change(record), mux).await? {
             WriteOutcome::Written => return Ok(()),
             WriteOutcome::Outdated => {}
         }
@@ -166,10 +165,13 @@ pub enum Declared {
 /// The command by which an operator declares that a node is new and that no client holds a lock on
 /// it.
 pub(crate) fn declare_new_command() -> Command<Declared> {
-    let part = ScriptCall::new(&DECLARE, 256)
+    let script_call = ScriptCall::new(&DECLARE, 256)
         .key(&internal_key(RECORD_KEY))
         .arg(&internal_key(""));
-    Command::new(part.arg(u64::from(DECLARED_KEYS_MAX)), parse_declare_reply)
+    Command::new(
+        script_call.arg(u64::from(DECLARED_KEYS_MAX)),
+        parse_declare_reply,
+    )
 }
 
 fn parse_declare_reply(replies: Replies) -> Result<Declared, NodeFailure> {

@@ -60,9 +60,9 @@ impl VoteLogLimiter {
         if let NodeFailure::Quarantined { left, .. } = &mut reason {
             *left = Duration::ZERO;
         }
-        let line = self.limiter.handle_failure(&reason, now);
-        self.is_loss_logged |= line != LogDecision::Skip;
-        line
+        let decision = self.limiter.handle_failure(&reason, now);
+        self.is_loss_logged |= decision != LogDecision::Skip;
+        decision
     }
 
     /// Handles the line `node is up`. It must not remain the last line about a node without a vote,
@@ -78,7 +78,7 @@ impl VoteLogLimiter {
 
     /// Decides whether to log that the node votes again.
     pub(super) fn handle_voting(&mut self, now: Moment) -> LogDecision {
-        let line = match self.phase {
+        let decision = match self.phase {
             Phase::NotVoting => {
                 self.phase = Phase::VotingSince(now);
                 self.limiter.handle_up()
@@ -89,8 +89,8 @@ impl VoteLogLimiter {
             }
             Phase::VotingSince(_) | Phase::Steady => LogDecision::Skip,
         };
-        self.is_loss_logged &= line == LogDecision::Skip;
-        line
+        self.is_loss_logged &= decision == LogDecision::Skip;
+        decision
     }
 }
 
