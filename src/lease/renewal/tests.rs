@@ -4,9 +4,9 @@ use crate::lease::shared_lease::tests::{unconnected, won};
 
 #[test]
 fn a_denied_key_in_a_renewal_batch_denies_only_the_lease_that_it_belongs_to() {
-    let mut answers = [KeyReply::Yes; 6];
-    answers[3] = KeyReply::No;
-    let votes = votes_per_lease([1, 2, 2, 1].into_iter(), &answers);
+    let mut replies = [KeyReply::Yes; 6];
+    replies[3] = KeyReply::No;
+    let votes = votes_per_lease([1, 2, 2, 1].into_iter(), &replies);
     assert_eq!(
         votes,
         [Vote::Granted, Vote::Granted, Vote::Denied, Vote::Granted]

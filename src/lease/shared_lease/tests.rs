@@ -29,10 +29,10 @@ pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<S
     let token = Token::new("me", nodes.env.random());
     let lease = SharedLease::new(coordinator, &claim, token, terms, FenceProposal::Off);
     let mut inner = lease.lock_inner();
-    let hold = &mut inner.state;
-    hold.handle_queued(NodeId(0), Epoch::FIRST);
-    hold.handle_acquire_reply(NodeId(0), Vote::Granted, RaiseOutcome::NoToken, nodes.now());
-    assert_eq!(hold.next_step(nodes.now()), AttemptStep::Held);
+    let state = &mut inner.state;
+    state.handle_queued(NodeId(0), Epoch::FIRST);
+    state.handle_acquire_reply(NodeId(0), Vote::Granted, RaiseOutcome::NoToken, nodes.now());
+    assert_eq!(state.next_step(nodes.now()), AttemptStep::Held);
     drop(inner);
     lease
 }
