@@ -33,17 +33,17 @@ use crate::types::FencingToken;
 /// ```
 #[derive(Clone)]
 pub struct Lease {
-    held: Weak<SharedLease>,
+    lease: Weak<SharedLease>,
     fencing_token: FencingToken,
     resource: Arc<str>,
 }
 
 impl Lease {
-    pub(super) fn new(held: &Arc<SharedLease>) -> Self {
+    pub(super) fn new(lease: &Arc<SharedLease>) -> Self {
         Self {
-            held: Arc::downgrade(held),
-            fencing_token: held.fencing_token(),
-            resource: held.claim().name().into(),
+            lease: Arc::downgrade(lease),
+            fencing_token: lease.fencing_token(),
+            resource: lease.claim().name().into(),
         }
     }
 
@@ -63,7 +63,7 @@ impl Lease {
         if self.is_valid() {
             return Ok(());
         }
-        let loss = self.held.upgrade().and_then(|held| held.loss());
+        let loss = self.lease.upgrade().and_then(|lease| lease.loss());
         Err(loss.unwrap_or_else(|| Loss::Released {
             resource: self.resource.to_string(),
         }))
@@ -73,9 +73,9 @@ impl Lease {
     /// [`Guard::remaining`](crate::Guard::remaining).
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.held
+        self.lease
             .upgrade()
-            .map_or(Duration::ZERO, |held| held.remaining())
+            .map_or(Duration::ZERO, |lease| lease.remaining())
     }
 
     /// The instant until which the lease is exclusively held; see
@@ -103,7 +103,7 @@ impl Lease {
     ///
     /// Cancel safe.
     pub async fn lost(&self) -> Option<Loss> {
-        self.held.upgrade()?.wait_until_ended().await
+        self.lease.upgrade()?.wait_until_ended().await
     }
 }
 
