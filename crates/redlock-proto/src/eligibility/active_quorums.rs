@@ -34,10 +34,10 @@ impl ActiveQuorums {
             let ours: NodeSet = ours.map(|(node, _)| NodeId(node)).collect();
             // Saturate, because `ours` can outnumber the voter set: two of our nodes briefly have
             // the same id when a server moves from one name to another.
-            let strangers = list.node_count().saturating_sub(ours.len());
+            let foreign_count = list.node_count().saturating_sub(ours.len());
             (
                 ListQuorum::from_known_nodes(ours, list.quorum_size),
-                strangers,
+                foreign_count,
             )
         });
         let lists: Vec<_> = lists.collect();
@@ -55,7 +55,7 @@ impl ActiveQuorums {
     pub fn may_be_held_on(&self, nodes: NodeSet) -> bool {
         self.0
             .iter()
-            .any(|(ours, strangers)| ours.missing_votes(nodes) <= *strangers)
+            .any(|(ours, foreign_count)| ours.missing_votes(nodes) <= *foreign_count)
     }
 
     /// Returns how much longer a lock is held, given the remaining lifetime `left` of its key on

@@ -46,10 +46,10 @@ fn a_lock_is_reported_as_held_if_a_quorum_of_any_list_in_use_has_its_key() {
     ];
     for (lists, ids, on, expected) in table {
         let named: Vec<_> = lists.iter().copied().map(Membership::from).collect();
-        let holders = ActiveQuorums::from_memberships(named.iter(), ids).unwrap();
+        let active_quorums = ActiveQuorums::from_memberships(named.iter(), ids).unwrap();
         let found = [
-            holders.is_held_on(nodes(on)),
-            holders.may_be_held_on(nodes(on)),
+            active_quorums.is_held_on(nodes(on)),
+            active_quorums.may_be_held_on(nodes(on)),
         ];
         assert_eq!(found, expected, "{lists:?} {ids:?} {on:?}");
     }
