@@ -234,11 +234,11 @@ impl FaultInjector {
             }),
             FaultKind::PauseProcess(client) | FaultKind::FreezeMachine(client) => {
                 let machine = Arc::clone(&self.clients[client]);
-                let ambient = machine.env();
+                let env = machine.env();
                 if let FaultKind::PauseProcess(_) = what {
-                    ambient.resume_process();
+                    env.resume_process();
                 } else {
-                    ambient.resume_machine();
+                    env.resume_machine();
                 }
                 self.set_io_paused(client, false);
                 // Varies whether the replies that arrived during the pause are read before or after

@@ -174,14 +174,14 @@ impl NodeLists {
     pub(super) fn draw_extra_fault_time(
         &self,
         random: &mut StdRng,
-        scale: &LeaseLengths,
+        lease_lengths: &LeaseLengths,
     ) -> Duration {
         if !self.has_change() {
             return Duration::ZERO;
         }
         log_uniform_duration(
             random,
-            &(scale.longest_max_ttl() / 2..scale.longest_max_ttl() * 3),
+            &(lease_lengths.longest_max_ttl() / 2..lease_lengths.longest_max_ttl() * 3),
         )
     }
 
@@ -324,11 +324,11 @@ impl Operator {
     /// all nodes on the list. In some seeds, another node restarts before the change begins.
     async fn kill_nodes_to_be_replaced(&mut self) {
         let world = Arc::clone(&self.world);
-        let members = &world.node_lists;
+        let node_lists = &world.node_lists;
         let first = connect_operator(
             &world,
             self.clients.len(),
-            members.client_builder(MembershipPhase::FIRST),
+            node_lists.client_builder(MembershipPhase::FIRST),
         )
         .await;
         let has_recorded_list = |node: &NodeStatus| *node.other_clients() == OtherClients::Same;
@@ -336,7 +336,7 @@ impl Operator {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         first.shutdown().await;
-        for address in members.dead_addresses() {
+        for address in node_lists.dead_addresses() {
             let text = format!("node {address} dies");
             world.oracle.record_fault("node died", &text);
             let server = world.network.server_at(address);
@@ -347,7 +347,7 @@ impl Operator {
         }
         if self.random.random_bool(0.3) {
             self.restart_random_node_without_data(
-                &members.lists[0][members.dead_addresses().end..],
+                &node_lists.lists[0][node_lists.dead_addresses().end..],
             )
             .await;
         }
@@ -369,15 +369,15 @@ impl Operator {
     /// until the faults end, restarts random clients with the old list, the new list, or both.
     async fn restart_clients_in_random_phases(&mut self) {
         let world = Arc::clone(&self.world);
-        let (members, time) = (&world.node_lists, world.network.time());
+        let (node_lists, time) = (&world.node_lists, world.network.time());
         let both = connect_operator(
             &world,
             self.clients.len(),
-            members.client_builder(MembershipPhase::FIRST_CHANGE),
+            node_lists.client_builder(MembershipPhase::FIRST_CHANGE),
         )
         .await;
         let has_recorded_list = |node: &NodeStatus| node.lists().iter().any(|list| list.is_ours);
-        while !members.majority_of_each_list_satisfies(
+        while !node_lists.majority_of_each_list_satisfies(
             MembershipPhase::FIRST_CHANGE,
             &both.nodes(),
             has_recorded_list,
@@ -389,7 +389,7 @@ impl Operator {
         self.pause_max_ms = self.pause_max_ms.max(HURRIED_PAUSE_MAX_MS);
         while time.now() < world.faults_end {
             let client = self.random.random_range(0..self.clients.len());
-            let phase = MembershipPhase(self.random.random_range(0..=members.last_phase().0));
+            let phase = MembershipPhase(self.random.random_range(0..=node_lists.last_phase().0));
             self.restart_client(client, phase, "in a hurry").await;
         }
     }
@@ -423,11 +423,9 @@ impl Operator {
         let pause = self.random.random_range(0..self.pause_max_ms);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let World {
-            node_lists: members,
-            oracle,
-            ..
+            node_lists, oracle, ..
         } = &*self.world;
-        let named = members.describe_phase(phase);
+        let named = node_lists.describe_phase(phase);
         let text = format!("client {client} is to name {named}, {how}");
         let client = &self.clients[client];
         client.set_next_phase(phase);
@@ -443,19 +441,17 @@ impl Operator {
     /// Waits until the nodes report that the change is done, as `redlock members` does.
     async fn wait_until_change_is_done(&self, phase: MembershipPhase, which: RequiredNodes) {
         let World {
-            oracle,
-            node_lists: members,
-            ..
+            oracle, node_lists, ..
         } = &*self.world;
         let time = self.world.network.time();
         let redlock = connect_operator(
             &self.world,
             self.clients.len(),
-            members.client_builder(phase),
+            node_lists.client_builder(phase),
         )
         .await;
         let limit = time.now().max(self.world.faults_end) + self.world.lease_lengths.recovery_max;
-        let change = members.describe_phase(phase);
+        let change = node_lists.describe_phase(phase);
         let is_done = |list: &ListInUse| list.progress == Some(ChangeProgress::Done);
         let is_under_way = |list: &ListInUse| {
             list.may_hold_locks && list.progress.is_some() && !list.is_ours && !is_done(list)
@@ -472,10 +468,10 @@ impl Operator {
                     nodes
                         .iter()
                         .all(|node| !node.is_connected() || reports_done(node))
-                        && members.majority_of_each_list_satisfies(phase, &nodes, reports_done)
+                        && node_lists.majority_of_each_list_satisfies(phase, &nodes, reports_done)
                 }
                 // The dead nodes are at the start of the list.
-                RequiredNodes::All => nodes[members.dead_addresses().end..]
+                RequiredNodes::All => nodes[node_lists.dead_addresses().end..]
                     .iter()
                     .all(reports_done),
             };

@@ -99,15 +99,15 @@ impl Service {
         operator.dangerous_declare_new().await;
         operator.shutdown().await;
         let clients = join_all((0..clients).map(async |client| {
-            let ambient = fleet.new_env(client);
+            let env = fleet.new_env(client);
             let settings = builder.clone().settings_or_first_error().unwrap();
             let sockets = fleet.new_sockets(client);
-            let redlock = settings.connect_via(ambient.clone(), &sockets).await;
+            let redlock = settings.connect_via(env.clone(), &sockets).await;
             redlock.ready(SECOND * 30).await.unwrap();
             let process = Process {
                 client,
                 number: 0,
-                ambient,
+                env,
             };
             Client {
                 process,

@@ -89,8 +89,8 @@ async fn simulate(seed: u64) -> Outcome {
     let servers = (0..nodes).map(volatile).collect();
     // The additional machine is the operator's.
     let routes = vec![vec![HEALTHY_ROUTE; nodes]; CLIENTS + 1];
-    let internet = SimulatedNetwork::new(time, servers, nodes, routes, random.random());
-    let oracle = Oracle::new(Arc::clone(&internet), Exclusion::Promised, nodes / 2);
+    let network = SimulatedNetwork::new(time, servers, nodes, routes, random.random());
+    let oracle = Oracle::new(Arc::clone(&network), Exclusion::Promised, nodes / 2);
     let checker = tokio::spawn({
         let oracle = Arc::clone(&oracle);
         async move {
@@ -101,7 +101,7 @@ async fn simulate(seed: u64) -> Outcome {
         }
     });
     let mut client = |client| {
-        let ambient = ClientEnv::new(
+        let env = ClientEnv::new(
             time,
             draw_clock(&mut random, ClockRateSpread::Extremes),
             random.random(),
@@ -109,12 +109,12 @@ async fn simulate(seed: u64) -> Outcome {
         let process = Process {
             client,
             number: 0,
-            ambient,
+            env,
         };
         let random = StdRng::seed_from_u64(random.random());
         let client = Client {
             process,
-            internet: Arc::clone(&internet),
+            network: Arc::clone(&network),
             oracle: Arc::clone(&oracle),
         };
         (client, random)
@@ -133,7 +133,7 @@ async fn simulate(seed: u64) -> Outcome {
         oracle.log(&format!(
             "node {node} restarts, and has forgotten everything"
         ));
-        let server = internet.server_at(node);
+        let server = network.server_at(node);
         server.crash();
         sleep(draw_duration(&mut random, DOWNTIME_MS)).await;
         server.restart(Data::Wiped);
@@ -150,25 +150,25 @@ fn draw_duration(random: &mut StdRng, range: Range<u64>) -> Duration {
 
 struct Client {
     process: Process,
-    internet: Arc<SimulatedNetwork>,
+    network: Arc<SimulatedNetwork>,
     oracle: Arc<Oracle>,
 }
 
 impl Client {
     async fn connect(&self) -> Redlock {
-        let nodes = (0..self.internet.address_count()).map(|node| format!("redis://n{node}"));
+        let nodes = (0..self.network.address_count()).map(|node| format!("redis://n{node}"));
         let builder = Redlock::builder()
             .nodes(nodes)
             .owner(self.process.owner_label());
         let settings = builder.settings_or_first_error().unwrap();
         let sockets = Sockets::new(
-            &self.internet,
+            &self.network,
             &Arc::new(RateOracle::default()),
             self.process.client,
             Arc::new(Watched::new(0)),
         );
-        let ambient = Arc::<ClientEnv>::clone(&self.process.ambient);
-        settings.connect_via(ambient, &sockets).await
+        let env = Arc::<ClientEnv>::clone(&self.process.env);
+        settings.connect_via(env, &sockets).await
     }
 
     /// Connects, and then acquires all locks repeatedly, with one concurrent loop per lock.
@@ -186,7 +186,7 @@ impl Client {
             process, oracle, ..
         } = self;
         loop {
-            let terms = AcquireOptions {
+            let options = AcquireOptions {
                 max_wait: MAX_WAIT,
                 ttl: draw_duration(&mut random, TTL_MS),
                 keep_alive: true,
@@ -195,7 +195,7 @@ impl Client {
                 is_single_attempt: false,
             };
             let wait = oracle.start_wait(LockKind::Mutex, name);
-            let Ok(locked) = locks::acquire(redlock, LockKind::Mutex, name, terms).await else {
+            let Ok(locked) = locks::acquire(redlock, LockKind::Mutex, name, options).await else {
                 continue;
             };
             let holding = oracle.handle_acquired(process, LockKind::Mutex, &wait, locked);
@@ -210,7 +210,7 @@ impl Client {
                 oracle.with_outcome(|outcome| outcome.add_to_counter("losses", 1));
                 let with_key = self.count_nodes_with_key(&token);
                 let text = format!("{token} has lost {name}, which {with_key} nodes have: {loss}");
-                if with_key > self.internet.address_count() / 2 {
+                if with_key > self.network.address_count() / 2 {
                     oracle.report_violation(&text);
                 } else {
                     oracle.log(&text);
@@ -223,7 +223,7 @@ impl Client {
     /// Returns how many nodes have a key with this token. Just after a lease is lost, its releases
     /// are still in flight, so the count shows the state at the time of the loss.
     fn count_nodes_with_key(&self, token: &str) -> usize {
-        let servers = self.internet.servers().iter();
+        let servers = self.network.servers().iter();
         let has_key = |key: &String, server: &super::network::SimServer| {
             server
                 .holder_tokens(key)

@@ -13,7 +13,7 @@ pub(super) struct ShrunkFailure {
 }
 
 /// Removes faults, first in large groups and then one by one, as long as the run still fails.
-pub(super) fn shrink(plan: &RunConfig, outcome: Outcome) -> ShrunkFailure {
+pub(super) fn shrink(config: &RunConfig, outcome: Outcome) -> ShrunkFailure {
     let mut best = ShrunkFailure {
         kept: (0..outcome.planned_faults.len()).collect(),
         outcome,
@@ -33,7 +33,7 @@ pub(super) fn shrink(plan: &RunConfig, outcome: Outcome) -> ShrunkFailure {
                 .collect();
             let kept: Vec<_> = kept.into_iter().map(|(_, fault)| *fault).collect();
             runs += 1;
-            match rerun_for_failure(plan, &kept) {
+            match rerun_for_failure(config, &kept) {
                 Some(outcome) => {
                     best = ShrunkFailure { kept, outcome };
                     is_smaller = true;
@@ -49,11 +49,11 @@ pub(super) fn shrink(plan: &RunConfig, outcome: Outcome) -> ShrunkFailure {
     best
 }
 
-fn rerun_for_failure(plan: &RunConfig, kept: &[usize]) -> Option<Outcome> {
-    let plan = RunConfig {
+fn rerun_for_failure(config: &RunConfig, kept: &[usize]) -> Option<Outcome> {
+    let config = RunConfig {
         faults: FaultSelection::Only(kept.to_vec()),
-        ..plan.clone()
+        ..config.clone()
     };
-    let outcome = run_seed(&plan);
+    let outcome = run_seed(&config);
     (!outcome.violations.is_empty()).then_some(outcome)
 }

@@ -26,7 +26,7 @@ use crate::types::Watched;
 pub(super) struct Sockets(Arc<ProcessSockets>);
 
 struct ProcessSockets {
-    internet: Arc<SimulatedNetwork>,
+    network: Arc<SimulatedNetwork>,
     client: usize,
     rate_oracle: Arc<RateOracle>,
     write_count: Arc<Watched<u64>>,
@@ -56,16 +56,16 @@ enum SocketState {
 impl Sockets {
     /// Creates the connections of a new process. `sendings` is incremented on each write.
     pub(super) fn new(
-        internet: &Arc<SimulatedNetwork>,
-        storms: &Arc<RateOracle>,
+        network: &Arc<SimulatedNetwork>,
+        rate_oracle: &Arc<RateOracle>,
         client: usize,
         sendings: Arc<Watched<u64>>,
     ) -> Self {
-        storms.handle_process_started(client);
+        rate_oracle.handle_process_started(client);
         Self(Arc::new(ProcessSockets {
-            internet: Arc::clone(internet),
+            network: Arc::clone(network),
             client,
-            rate_oracle: Arc::clone(storms),
+            rate_oracle: Arc::clone(rate_oracle),
             write_count: sendings,
             is_dead: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
@@ -113,7 +113,7 @@ impl Sockets {
         let Some(socket) = self.connections_to(address).pop() else {
             return;
         };
-        socket.lock().unwrap().reads_blocked_until = self.0.internet.time().now() + lasts;
+        socket.lock().unwrap().reads_blocked_until = self.0.network.time().now() + lasts;
         let socket = Arc::downgrade(&socket);
         tokio::spawn(async move {
             tokio::time::sleep(lasts).await;
@@ -159,7 +159,7 @@ impl Sockets {
             match std::mem::replace(&mut socket.state, SocketState::Stalled(Vec::new())) {
                 SocketState::Open(end) => {
                     let reader = socket.reader.take();
-                    let time = self.0.internet.time();
+                    let time = self.0.network.time();
                     tokio::spawn(resume_after_stall(
                         Arc::clone(&shared),
                         end,
@@ -244,16 +244,16 @@ struct Dialer {
 
 impl Connector for Dialer {
     fn address_to_probe(&self) -> Option<String> {
-        let are_probed = self.process.internet.probes_enabled();
+        let are_probed = self.process.network.probes_enabled();
         are_probed.then(|| format!("n{}", self.address))
     }
 
     fn connect(&self) -> BoxFuture<'_, Result<Accepted, NodeFailure>> {
         async {
             let ProcessSockets {
-                internet,
+                network,
                 client,
-                rate_oracle: storms,
+                rate_oracle,
                 is_dead,
                 open,
                 ..
@@ -263,9 +263,9 @@ impl Connector for Dialer {
             }
             let path = (*client, self.address);
             // A load-balancer probe opens eight further connections at once.
-            let at_once = if internet.probes_enabled() { 9 } else { 1 };
-            storms.handle_connect(path, at_once, internet.time().now());
-            let end = internet.connect(path).await?;
+            let at_once = if network.probes_enabled() { 9 } else { 1 };
+            rate_oracle.handle_connect(path, at_once, network.time().now());
+            let end = network.connect(path).await?;
             if is_dead.load(Ordering::Relaxed) {
                 return std::future::pending().await;
             }
@@ -310,7 +310,7 @@ impl AsyncRead for SimStream {
         let mut socket = self.socket.lock().unwrap();
         socket.reader = Some(cx.waker().clone());
         if self.process.is_paused.load(Ordering::Relaxed)
-            || self.process.internet.time().now() < socket.reads_blocked_until
+            || self.process.network.time().now() < socket.reads_blocked_until
         {
             return Poll::Pending;
         }
@@ -332,7 +332,7 @@ impl AsyncWrite for SimStream {
         if process.is_full.load(Ordering::Relaxed) {
             return Poll::Pending;
         }
-        let now = process.internet.time().now();
+        let now = process.network.time().now();
         let is_written = match &mut self.socket.lock().unwrap().state {
             SocketState::Open(end) => end.send(now, buf),
             SocketState::Stalled(written) => {

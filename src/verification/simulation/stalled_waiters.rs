@@ -57,12 +57,12 @@ impl Obstacle {
 
 /// Appends entries to all queues, like those that a waiter in a crash loop leaves. No client is
 /// subscribed to their channels. Returns the number of entries added.
-pub(super) async fn simulate_crash_loop(internet: &SimulatedNetwork, random: &mut StdRng) -> u64 {
+pub(super) async fn simulate_crash_loop(network: &SimulatedNetwork, random: &mut StdRng) -> u64 {
     let mut left = 0;
     for _ in 0..CRASH_ROUNDS {
         sleep(Duration::from_millis(random.random_range(0..CRASH_PAUSE))).await;
         let entries = DEAD_ENTRIES[random.random_range(0..DEAD_ENTRIES.len())];
-        for server in internet.servers() {
+        for server in network.servers() {
             let mut queues = server.keys();
             queues.retain(|key| key.starts_with("redlock-quorum:queue:"));
             for queue in queues {

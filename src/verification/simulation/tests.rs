@@ -62,12 +62,12 @@ fn an_early_seed_strands_many_heads() {
 #[test]
 fn a_seed_reproduces_its_run() {
     for seed in 0..number_from_env("SIM_SEEDS").unwrap_or(1) {
-        let plan = RunConfig {
+        let config = RunConfig {
             seed,
             bug: None,
             faults: FaultSelection::All,
         };
-        assert_eq!(run_seed(&plan).log, run_seed(&plan).log, "seed {seed}");
+        assert_eq!(run_seed(&config).log, run_seed(&config).log, "seed {seed}");
     }
 }
 
@@ -117,8 +117,8 @@ fn can_trigger(bug: Fault, seed: u64) -> bool {
 }
 
 /// Runs one seed and prints its faults and its log. Panics if the run has a violation.
-fn replay_and_print(plan: &RunConfig) {
-    let outcome = run_seed(plan);
+fn replay_and_print(config: &RunConfig) {
+    let outcome = run_seed(config);
     for (i, fault) in outcome.planned_faults.iter().enumerate() {
         println!("fault {i}: {fault}");
     }
@@ -128,10 +128,10 @@ fn replay_and_print(plan: &RunConfig) {
 
 /// Shrinks a failing seed to the fewest faults that still fail, and prints the log of that run.
 /// Then panics with the command that replays it.
-fn shrink_and_panic(plan: &RunConfig, outcome: Outcome) {
+fn shrink_and_panic(config: &RunConfig, outcome: Outcome) {
     let (faults, violations) = (outcome.planned_faults.len(), outcome.violations.clone());
-    println!("seed {} goes wrong: {violations:#?}", plan.seed);
-    let ShrunkFailure { kept, outcome } = shrink(plan, outcome);
+    println!("seed {} goes wrong: {violations:#?}", config.seed);
+    let ShrunkFailure { kept, outcome } = shrink(config, outcome);
     println!("{}", outcome.log.join("\n"));
     let list: Vec<_> = kept.iter().map(ToString::to_string).collect();
     panic!(
@@ -139,7 +139,7 @@ fn shrink_and_panic(plan: &RunConfig, outcome: Outcome) {
          play it again with: make sim SEED={} FAULTS={}",
         outcome.violations,
         kept.len(),
-        plan.seed,
+        config.seed,
         if list.is_empty() {
             "none".to_owned()
         } else {
