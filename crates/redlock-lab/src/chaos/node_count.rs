@@ -22,14 +22,14 @@ pub(super) const NODES_MIN: usize = 3;
 /// notice if the variable has changed the number, or could not.
 pub(super) fn load_scenario(
     args: &Args,
-    kind: &NodeSource,
+    source: &NodeSource,
     given: Overrides,
     seed: u64,
     report: Report,
 ) -> Result<Scenario, Failure> {
     let text = Scenario::read_text(&args.scenario)?;
     let usual = Scenario::parse(&args.scenario, &text, &given);
-    let Some(count) = of_environment().filter(|_| kind.node_names().is_none()) else {
+    let Some(count) = of_environment().filter(|_| source.node_names().is_none()) else {
         return usual;
     };
     if usual.as_ref().is_ok_and(|usual| usual.nodes.len() == count) {
@@ -49,7 +49,7 @@ pub(super) fn load_scenario(
                 .as_ref()
                 .is_none_or(|one| *one == Effects::of(&resized, seed)) =>
         {
-            let builder = settings::combine(args, kind, &mut resized.clone());
+            let builder = settings::combine(args, source, &mut resized.clone());
             if builder.settings().is_ok() {
                 report.notice(format_args!(
                     "testing {count} nodes, as many as {VARIABLE} lists"
@@ -77,8 +77,12 @@ pub(super) fn of_environment() -> Option<usize> {
 
 /// Returns the shell assignment that repeats a run on `count` nodes, if the variable has chosen
 /// that number. Its URLs are placeholders.
-pub(super) fn assignment_to_repeat(args: &Args, kind: &NodeSource, count: usize) -> Option<String> {
-    if kind.node_names().is_some() || count < NODES_MIN || of_environment() != Some(count) {
+pub(super) fn assignment_to_repeat(
+    args: &Args,
+    source: &NodeSource,
+    count: usize,
+) -> Option<String> {
+    if source.node_names().is_some() || count < NODES_MIN || of_environment() != Some(count) {
         return None;
     }
     let usual = settings::node_names_from_config(args).map_or(NODES_DEFAULT, |names| names.len());
