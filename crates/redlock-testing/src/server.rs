@@ -128,19 +128,19 @@ impl Server {
     pub(super) fn new(
         node: usize,
         cluster: &Path,
-        setup: &ServerSettings,
+        settings: &ServerSettings,
     ) -> Result<Self, ClusterError> {
         let directory = cluster.join(format!("node-{node}"));
         create_directory(&directory)?;
         create_directory(&directory.join(DATA))?;
         let clock = Clock::new(&directory)?;
-        let further = setup.extra_ports;
-        let port = match setup.chosen_ports.get(node) {
+        let further = settings.extra_ports;
+        let port = match settings.chosen_ports.get(node) {
             Some(port) => ReservedPort::reserve_chosen(*port, further)?,
             None => ReservedPort::reserve_any(further)?,
         };
         let mut control = None;
-        if setup.has_tls {
+        if settings.has_tls {
             control = Some(ReservedPort::reserve_any(further)?);
         }
         Ok(Self {
@@ -165,12 +165,12 @@ impl Server {
             .map_or(self.port(), ReservedPort::number)
     }
 
-    pub(super) fn state(&mut self, setup: &ServerSettings) -> NodeState {
+    pub(super) fn state(&mut self, settings: &ServerSettings) -> NodeState {
         let Some(child) = &mut self.process else {
             return NodeState::Stopped;
         };
         if let Ok(Some(_)) = child.try_wait() {
-            setup.cleanup.report_process_group("ended", child.id());
+            settings.cleanup.report_process_group("ended", child.id());
             self.process = None;
             return NodeState::Stopped;
         }
@@ -187,23 +187,23 @@ impl Server {
 
     /// Spawns the process without waiting for it. The caller must call
     /// [`wait_until_ready`](Self::wait_until_ready) next.
-    pub(super) fn spawn_process(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
+    pub(super) fn spawn_process(&mut self, settings: &ServerSettings) -> Result<(), ClusterError> {
         let configuration = self.directory.join(CONFIGURATION);
         let mut ports = format!("port {}\n", self.control_port());
-        if setup.has_tls {
+        if settings.has_tls {
             ports += &format!("tls-port {}\n", self.port());
         }
-        fs::write(&configuration, ports + &setup.directives)
+        fs::write(&configuration, ports + &settings.directives)
             .map_err(system_error("write", &configuration))?;
         let [log, errors] = self
             .open_log()
             .map_err(system_error("open", &self.directory.join(LOG)))?;
-        let mut command = Command::new(&setup.binary);
-        if let Some(library) = &setup.clock_library {
+        let mut command = Command::new(&settings.binary);
+        if let Some(library) = &settings.clock_library {
             self.clock.preload_into(&mut command, library);
         }
         let child = command
-            .args(Software::of(&setup.binary).leading_arguments())
+            .args(Software::of(&settings.binary).leading_arguments())
             .arg(CONFIGURATION)
             .current_dir(&self.directory)
             // A server does not start if the environment names a locale that is not installed.
@@ -215,8 +215,8 @@ impl Server {
             // up.
             .process_group(0)
             .spawn()
-            .map_err(system_error("run", &setup.binary))?;
-        setup.cleanup.report_process_group("started", child.id());
+            .map_err(system_error("run", &settings.binary))?;
+        settings.cleanup.report_process_group("started", child.id());
         self.process = Some(child);
         self.is_paused = false;
         Ok(())
@@ -226,24 +226,24 @@ impl Server {
     /// restarts the server on another port, up to `port_retries` times.
     pub(super) fn wait_until_ready(
         &mut self,
-        setup: &ServerSettings,
+        settings: &ServerSettings,
         port_retries: u32,
     ) -> Result<(), ClusterError> {
-        let failure = match poll_with_timeout(START_TIMEOUT, || self.check_startup(setup))? {
+        let failure = match poll_with_timeout(START_TIMEOUT, || self.check_startup(settings))? {
             Some(StartOutcome::Ready) => return Ok(()),
             Some(StartOutcome::Exited(status)) => format!("it exited with {status}"),
             None => format!("it did not answer within {START_TIMEOUT:?}"),
         };
-        self.kill(setup)?;
+        self.kill(settings)?;
         let log = self.log_tail();
-        let is_chosen = self.node < setup.chosen_ports.len();
+        let is_chosen = self.node < settings.chosen_ports.len();
         if port_retries > 0 && !is_chosen && log.contains("Address already in use") {
-            self.port = ReservedPort::reserve_any(setup.extra_ports)?;
-            if setup.has_tls {
-                self.control = Some(ReservedPort::reserve_any(setup.extra_ports)?);
+            self.port = ReservedPort::reserve_any(settings.extra_ports)?;
+            if settings.has_tls {
+                self.control = Some(ReservedPort::reserve_any(settings.extra_ports)?);
             }
-            self.spawn_process(setup)?;
-            return self.wait_until_ready(setup, port_retries - 1);
+            self.spawn_process(settings)?;
+            return self.wait_until_ready(settings, port_retries - 1);
         }
         Err(ClusterError::StartFailed {
             node: self.node,
@@ -258,7 +258,7 @@ impl Server {
     }
 
     /// Sends SIGKILL and waits for the process to exit. Does nothing if the server is stopped.
-    pub(super) fn kill(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
+    pub(super) fn kill(&mut self, settings: &ServerSettings) -> Result<(), ClusterError> {
         let Some(mut child) = self.process.take() else {
             return Ok(());
         };
@@ -267,31 +267,31 @@ impl Server {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child
             .wait()
-            .map_err(system_error("wait for the exit of", &setup.binary))?;
-        setup.cleanup.report_process_group("ended", child.id());
+            .map_err(system_error("wait for the exit of", &settings.binary))?;
+        settings.cleanup.report_process_group("ended", child.id());
         Ok(())
     }
 
     /// Sends SIGSTOP, and returns when it has taken effect.
-    pub(super) fn pause(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
-        if self.state(setup) == NodeState::Paused {
+    pub(super) fn pause(&mut self, settings: &ServerSettings) -> Result<(), ClusterError> {
+        if self.state(settings) == NodeState::Paused {
             return Ok(());
         }
         let stopped = suspend_process(self.require_pid("paused")?);
         self.is_paused = true;
-        stopped.map_err(system_error("pause", &setup.binary))
+        stopped.map_err(system_error("pause", &settings.binary))
     }
 
     /// Sends SIGCONT.
-    pub(super) fn resume(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
-        if self.state(setup) == NodeState::Running {
+    pub(super) fn resume(&mut self, settings: &ServerSettings) -> Result<(), ClusterError> {
+        if self.state(settings) == NodeState::Running {
             return Ok(());
         }
         let resumed = kill_process_group(self.require_pid("resumed")?, Signal::CONT);
         self.is_paused = false;
         resumed
             .map_err(io::Error::from)
-            .map_err(system_error("resume", &setup.binary))
+            .map_err(system_error("resume", &settings.binary))
     }
 
     /// Removes all data of a stopped server.
@@ -303,15 +303,15 @@ impl Server {
 
     /// Copies the server's data, replacing an earlier backup. A running server is paused meanwhile,
     /// so the copy is what a crash would have left.
-    pub(super) fn back_up_data(&mut self, setup: &ServerSettings) -> Result<(), ClusterError> {
-        let is_running = self.state(setup) == NodeState::Running;
+    pub(super) fn back_up_data(&mut self, settings: &ServerSettings) -> Result<(), ClusterError> {
+        let is_running = self.state(settings) == NodeState::Running;
         if is_running {
-            self.pause(setup)?;
+            self.pause(settings)?;
         }
         let backup = self.directory.join(BACKUP);
         let copied = replace_directory(&self.directory.join(DATA), &backup);
         if is_running {
-            self.resume(setup)?;
+            self.resume(settings)?;
         }
         copied.map_err(system_error("write", &backup))
     }
@@ -327,16 +327,16 @@ impl Server {
     /// ready yet, for example while it loads its data.
     fn check_startup(
         &mut self,
-        setup: &ServerSettings,
+        settings: &ServerSettings,
     ) -> Result<Option<StartOutcome>, ClusterError> {
         let pid = self.require_pid("waited for")?.as_raw_nonzero().get();
         let ended = self.process.as_mut().map(Child::try_wait).transpose();
-        let ended = ended.map_err(system_error("check the status of", &setup.binary))?;
+        let ended = ended.map_err(system_error("check the status of", &settings.binary))?;
         if let Some(status) = ended.flatten() {
             return Ok(Some(StartOutcome::Exited(status)));
         }
         let ask = |command: &[&str]| {
-            let login = setup.password.as_deref();
+            let login = settings.password.as_deref();
             let address = localhost_address(self.control_port());
             resp::connect_and_call(address, login.as_slice(), command, READY_CHECK_TIMEOUT)
         };

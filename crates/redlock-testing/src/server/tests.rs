@@ -9,7 +9,7 @@ fn a_server_whose_port_is_occupied_moves_to_another_only_if_retries_are_allowed(
     // Ends the servers that a failing test leaves.
     let reaper = CleanupProcess::start(directory.path()).unwrap();
     let directives = "bind 127.0.0.1\ndir data\nsave \"\"\n".to_owned();
-    let setup = ServerSettings {
+    let settings = ServerSettings {
         binary: binary::find_default_server().unwrap(),
         has_tls: false,
         chosen_ports: Vec::new(),
@@ -19,23 +19,23 @@ fn a_server_whose_port_is_occupied_moves_to_another_only_if_retries_are_allowed(
         cleanup: reaper,
         clock_library: None,
     };
-    let mut server = Server::new(0, directory.path(), &setup).unwrap();
+    let mut server = Server::new(0, directory.path(), &settings).unwrap();
     let taken = server.port();
     let _other = TcpListener::bind(localhost_address(taken)).unwrap();
 
-    server.spawn_process(&setup).unwrap();
-    let error = server.wait_until_ready(&setup, 0).unwrap_err();
+    server.spawn_process(&settings).unwrap();
+    let error = server.wait_until_ready(&settings, 0).unwrap_err();
     assert!(
         error.to_string().contains("Address already in use"),
         "{error}"
     );
-    assert_eq!(server.state(&setup), NodeState::Stopped);
+    assert_eq!(server.state(&settings), NodeState::Stopped);
     assert_eq!(server.port(), taken);
 
-    server.spawn_process(&setup).unwrap();
-    server.wait_until_ready(&setup, 1).unwrap();
+    server.spawn_process(&settings).unwrap();
+    server.wait_until_ready(&settings, 1).unwrap();
     assert_ne!(server.port(), taken);
-    server.kill(&setup).unwrap();
+    server.kill(&settings).unwrap();
 }
 
 #[test]
