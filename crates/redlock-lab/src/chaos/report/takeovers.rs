@@ -101,13 +101,9 @@ impl Takeover<'_> {
     /// is restarted.
     fn resumed_at(&self) -> Option<u64> {
         let Hit { fault, .. } = self.stale;
-        match fault.action {
-            FaultAction::Client {
-                fault: ClientFault::Kill,
-                ..
-            } => None,
-            _ => fault.resumed_at,
-        }
+        let is_kill =
+            matches!(fault.action, FaultAction::Client { fault, .. } if fault == ClientFault::Kill);
+        fault.resumed_at.filter(|_| !is_kill)
     }
 
     fn cells(&self, data: ReportData<'_>) -> [String; 6] {
