@@ -2,6 +2,7 @@
 
 use redlock_quorum::QuarantineCause;
 use redlock_testing::{Data, Durability, LocalCluster};
+use rustix::process::Signal;
 
 use crate::support::{Ended, Scene, assert_like, eventually};
 
@@ -107,6 +108,20 @@ fn a_job_with_a_short_hold_reports_the_quarantine_that_it_waits_out() {
     scene.restart(&[0], Data::Lost);
     let waits = "redlock: waiting another … s for nodes in quarantine…";
     run(&scene, "--hold-at-least=2s").tells(0, waits);
+}
+
+/// The bug: the notice came only after the first step.
+#[test]
+fn a_job_reports_the_quarantine_before_half_of_its_hold_has_passed() {
+    let scene = Scene::new(1);
+    scene.restart(&[0], Data::Lost);
+    let job = scene.start("run --hold-at-least=38s k -- true");
+    job.tells("for nodes in quarantine");
+    let notice = job.stderr();
+    let (_, left) = notice.split_once("waiting another ").unwrap();
+    let (left, _) = left.split_once(' ').unwrap();
+    assert!(left.parse::<f64>().unwrap() > 12.0, "{notice}");
+    job.end(Signal::TERM, 143);
 }
 
 /// Where only short jobs use the nodes, a quarantine begins with the next one. The bug: the loop
