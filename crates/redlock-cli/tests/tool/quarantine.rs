@@ -110,6 +110,15 @@ fn a_job_with_a_short_hold_reports_the_quarantine_that_it_waits_out() {
     run(&scene, "--hold-at-least=2s").tells(0, waits);
 }
 
+/// Cron would mail the notice.
+#[test]
+fn a_cron_job_is_silent_about_a_quarantine_that_outlasts_half_of_its_hold() {
+    let scene = Scene::new(1);
+    scene.restart(&[0], Data::Lost);
+    let job = scene.start("run --conflict-exit-code=0 --wait=1m --hold-at-least=30s k -- true");
+    job.finish().quietly(0);
+}
+
 /// The bug: the notice came only after the first step.
 #[test]
 fn a_job_reports_the_quarantine_before_half_of_its_hold_has_passed() {
