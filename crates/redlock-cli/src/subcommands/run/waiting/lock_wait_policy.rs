@@ -33,7 +33,7 @@ const QUARANTINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a job waits while there is no quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OutageLimit {
+pub(crate) enum OutageLimit {
     /// Almost all of `--hold-at-least`, so that an outage cannot make the job run twice.
     WithinHold,
     /// All of `max_wait`, because `--hold-at-least` may be too short even for one attempt.
@@ -41,19 +41,19 @@ pub(super) enum OutageLimit {
 }
 
 /// The time limits for acquiring a job's lock.
-pub(super) struct JobWaitPolicy {
+pub(crate) struct JobWaitPolicy {
     /// When this run began.
-    pub(super) began: Instant,
-    pub(super) hold_at_least: Duration,
+    pub(crate) began: Instant,
+    pub(crate) hold_at_least: Duration,
     /// The longest wait that the user allows.
-    pub(super) max_wait: Duration,
-    pub(super) outage_limit: OutageLimit,
-    pub(super) node_timeout: Duration,
-    pub(super) report: Report,
+    pub(crate) max_wait: Duration,
+    pub(crate) outage_limit: OutageLimit,
+    pub(crate) node_timeout: Duration,
+    pub(crate) report: Report,
 }
 
 impl JobWaitPolicy {
-    pub(super) async fn lock(
+    pub(crate) async fn lock(
         &self,
         redlock: &Redlock,
         locks: &LockHandle,

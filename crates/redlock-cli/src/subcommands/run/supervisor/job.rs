@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 
 use super::child_handle::{Command, EnvVariable};
 use super::guardian_protocol::{BackgroundLimit, FromGuardian};
-use super::options::{Client, ProcessEvents};
 use super::terminal_modes::SavedTerminalModes;
+use crate::subcommands::run::options::{Client, ProcessEvents};
 
 /// How long after a forwarded SIGTERM a command that still runs is reported: well before
 /// `docker stop` kills the container, which it does after 10 s.
@@ -27,19 +27,19 @@ const SLOW_STOP: Duration = Duration::from_secs(5);
 /// A practically infinite timeout, for a timer that has not been started.
 const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-pub(super) struct Job<'a> {
-    pub(super) guard: Guard,
-    pub(super) minimum_hold: MinimumHold,
-    pub(super) client: &'a Client,
+pub(crate) struct Job<'a> {
+    pub(crate) guard: Guard,
+    pub(crate) minimum_hold: MinimumHold,
+    pub(crate) client: &'a Client,
 }
 
 /// How long the lock remains held after the command has exited (`--hold-at-least`).
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct MinimumHold {
+pub(crate) struct MinimumHold {
     /// The minimum hold time, counted from the acquisition.
-    pub(super) at_least: Duration,
+    pub(crate) at_least: Duration,
     /// Whether the minimum also applies if the command has failed.
-    pub(super) after_failure: bool,
+    pub(crate) after_failure: bool,
 }
 
 /// The outcome of a command.
@@ -66,7 +66,7 @@ impl Job<'_> {
     /// Runs the command to completion, and then releases the lock or leaves it to expire. On an
     /// error, the guard is dropped, so the client releases the lock in the background. The client's
     /// shutdown waits for that release.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self,
         command: &[OsString],
         variables: &[EnvVariable],

@@ -7,8 +7,8 @@ use redlock_console::{Failure, node_lines};
 use redlock_quorum::{NodeFailure, NodeStatus, Settings};
 use tokio::time::sleep;
 
-use super::options::Client;
 use crate::node_report::{affects_only_new_clients, form_quorum};
+use crate::subcommands::run::options::Client;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive checks without a quorum that count as an outage. These checks span
@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKS_FOR_OUTAGE: u32 = 5;
 
 /// Monitors the nodes, and reports the start and the end of each outage once. Cancel safe.
-pub(super) async fn report_outages(client: &Client) -> Infallible {
+pub(crate) async fn report_outages(client: &Client) -> Infallible {
     let Client {
         redlock,
         settings,

@@ -9,7 +9,7 @@ use redlock_quorum::{
 
 /// The kind of lock that the command line asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LockKind {
+pub(crate) enum LockKind {
     /// An exclusive lock on all the given keys, acquired all or nothing.
     Exclusive,
     /// A read lock on one key.
@@ -19,7 +19,7 @@ pub(super) enum LockKind {
 }
 
 impl LockKind {
-    pub(super) fn of(shared: bool, slots: Option<usize>, keys: &[String]) -> Result<Self, Failure> {
+    pub(crate) fn of(shared: bool, slots: Option<usize>, keys: &[String]) -> Result<Self, Failure> {
         match (shared, slots, keys) {
             (false, None, _) => Ok(Self::Exclusive),
             (true, _, [_]) => Ok(Self::Shared),
@@ -34,7 +34,7 @@ impl LockKind {
 
 /// The library's lock handle for the requested kind of lock.
 #[derive(Clone)]
-pub(super) enum LockHandle {
+pub(crate) enum LockHandle {
     One(Mutex),
     Several(Multi),
     Reader(RwLock),
@@ -42,13 +42,13 @@ pub(super) enum LockHandle {
 }
 
 /// An acquired lock, with its slot number if it is a semaphore permit.
-pub(super) struct AcquiredLock {
-    pub(super) guard: Guard,
-    pub(super) slot: Option<usize>,
+pub(crate) struct AcquiredLock {
+    pub(crate) guard: Guard,
+    pub(crate) slot: Option<usize>,
 }
 
 impl LockHandle {
-    pub(super) fn new(
+    pub(crate) fn new(
         redlock: &Redlock,
         kind: LockKind,
         keys: &[String],
@@ -64,7 +64,7 @@ impl LockHandle {
         })
     }
 
-    pub(super) async fn lock(&self, max_wait: Duration) -> Result<AcquiredLock, LockError> {
+    pub(crate) async fn lock(&self, max_wait: Duration) -> Result<AcquiredLock, LockError> {
         match self.clone() {
             Self::One(mutex) => mutex.max_wait(max_wait).lock().await.map(AcquiredLock::of),
             Self::Several(multi) => multi.max_wait(max_wait).lock().await.map(AcquiredLock::of),
@@ -77,7 +77,7 @@ impl LockHandle {
     }
 
     /// Acquires the lock without waiting. `None` if another owner holds it.
-    pub(super) async fn try_lock(
+    pub(crate) async fn try_lock(
         &self,
         redlock: &Redlock,
         keys: &[String],

@@ -4,7 +4,7 @@ use redlock_quorum::testing::InProcessCluster;
 use tokio::time::sleep;
 
 use super::*;
-use crate::subcommands::run::locks::LockKind;
+use crate::subcommands::run::waiting::locks::LockKind;
 
 const HOLD: Duration = Duration::from_secs(50);
 

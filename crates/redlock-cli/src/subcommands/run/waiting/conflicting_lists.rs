@@ -7,10 +7,10 @@ use redlock_console::Failure;
 use redlock_quorum::{NodeFailure, NodeStatus, OtherClients, Redlock};
 use tokio::time::{sleep, timeout};
 
-use super::options::Client;
 use crate::node_list_format::{OtherListClients, format_node_list};
 use crate::node_lists::conflicts::{active_conflicting_lists, conflicting_nodes, is_in_dispute};
 use crate::node_report::form_quorum;
+use crate::subcommands::run::options::Client;
 
 /// How often to check whether every node has reported the other clients' node lists.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -20,7 +20,7 @@ const CONFLICT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a command may run although other clients use a conflicting node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ConflictPolicy {
+pub(crate) enum ConflictPolicy {
     Refused,
     Allowed,
 }
@@ -31,7 +31,7 @@ pub(super) enum ConflictPolicy {
 /// # Errors
 ///
 /// [`Failure::OtherLists`] if other clients use a conflicting node list, and that is not allowed.
-pub(super) async fn check_no_conflict(client: &Client) -> Result<(), Failure> {
+pub(crate) async fn check_no_conflict(client: &Client) -> Result<(), Failure> {
     let Client {
         redlock, settings, ..
     } = client;
@@ -71,7 +71,7 @@ pub(super) async fn check_no_conflict(client: &Client) -> Result<(), Failure> {
 /// # Errors
 ///
 /// [`Failure::NodesLeftOut`] if our nodes do not vote because our list is such a subset.
-pub(super) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
+pub(crate) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
     let nodes = redlock.nodes();
     let mut lists = nodes.iter().flat_map(NodeStatus::lists);
     match lists.find(|list| list.keeps_ours_out) {
@@ -84,7 +84,7 @@ pub(super) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
 
 /// Resolves with a failure once a conflicting node list denies us a quorum. Such a conflict does
 /// not go away by itself, so the caller should stop waiting for the lock. Cancel safe.
-pub(super) async fn wait_for_conflict(client: &Client) -> Failure {
+pub(crate) async fn wait_for_conflict(client: &Client) -> Failure {
     loop {
         sleep(CONFLICT_POLL_INTERVAL).await;
         if let Err(failure) = check_not_subset(&client.redlock) {

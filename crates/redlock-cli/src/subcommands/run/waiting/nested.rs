@@ -7,18 +7,18 @@ use redlock_quorum::NodeStatus;
 use serde::{Deserialize, Serialize};
 
 use super::locks::LockKind;
-use super::options::Client;
+use crate::subcommands::run::options::Client;
 
 /// The environment variable that lists, as JSON, the locks of all enclosing `redlock run`
 /// processes.
-pub(super) const HELD_LOCKS_VARIABLE: &str = "REDLOCK_HELD";
+pub(crate) const HELD_LOCKS_VARIABLE: &str = "REDLOCK_HELD";
 
 /// The maximum number of ancestors to visit. No real process tree is this deep.
 const ANCESTORS_MAX: usize = 1000;
 
 /// The locks held by the enclosing `redlock run` processes. `client` and `kind` describe the lock
 /// that this process wants, for comparison.
-pub(super) struct EnclosingLocks<'a> {
+pub(crate) struct EnclosingLocks<'a> {
     above: Vec<Lock>,
     client: &'a Client,
     kind: LockKind,
@@ -37,7 +37,7 @@ struct Lock {
 }
 
 impl<'a> EnclosingLocks<'a> {
-    pub(super) fn of(client: &'a Client, kind: LockKind) -> Self {
+    pub(crate) fn of(client: &'a Client, kind: LockKind) -> Self {
         let above = std::env::var(HELD_LOCKS_VARIABLE)
             .ok()
             .and_then(|held| serde_json::from_str(&held).ok());
@@ -55,7 +55,7 @@ impl<'a> EnclosingLocks<'a> {
     /// [`Failure::Nested`] if an ancestor holds one of `keys` on one of our nodes. A process that
     /// merely reuses the holder's pid does not count. A finished run does not count either, even if
     /// a daemon has inherited its environment.
-    pub(super) fn check_not_held_by_ancestor(
+    pub(crate) fn check_not_held_by_ancestor(
         &self,
         keys: &[String],
         exit: Exit,
@@ -84,7 +84,7 @@ impl<'a> EnclosingLocks<'a> {
 
     /// Returns the value of [`HELD_LOCKS_VARIABLE`] for our command: the inherited locks plus
     /// `keys`.
-    pub(super) fn env_value_with(&self, keys: &[String]) -> String {
+    pub(crate) fn env_value_with(&self, keys: &[String]) -> String {
         let pid = i32::try_from(std::process::id()).unwrap_or_default();
         let started = read_process(pid).map_or(0, |process| process.started);
         let mut held = self.above.clone();

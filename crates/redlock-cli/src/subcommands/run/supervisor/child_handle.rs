@@ -27,7 +27,7 @@ use super::platform::{
 };
 
 /// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
-pub(super) type EnvVariable = (&'static str, String);
+pub(crate) type EnvVariable = (&'static str, String);
 
 /// The prefix of the environment variables that are set for the command. If the command is itself a
 /// client of this library, it interprets an unknown variable with this prefix as a setting.
@@ -59,25 +59,25 @@ const DEADLINE_CHANGE_MIN: Duration = Duration::from_millis(1);
 
 /// The policy for terminating the command and its descendants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct TerminationPolicy {
+pub(crate) struct TerminationPolicy {
     /// Time from SIGTERM to SIGKILL.
-    pub(super) kill_after: Duration,
+    pub(crate) kill_after: Duration,
     /// The command gets SIGTERM when only this much of the lease is left.
-    pub(super) lead_time: Duration,
+    pub(crate) lead_time: Duration,
     /// Whether the user has chosen a `kill_after` that does not fit into the lease. Otherwise
     /// SIGKILL comes before the lease ends.
-    pub(super) may_outlast_lease: bool,
+    pub(crate) may_outlast_lease: bool,
     /// The command gets SIGTERM when it has run for this long.
-    pub(super) max_hold: Option<Duration>,
+    pub(crate) max_hold: Option<Duration>,
     /// Whether a forwarded SIGTERM is also followed by SIGKILL after `kill_after`.
-    pub(super) limit_passed_on: bool,
+    pub(crate) limit_passed_on: bool,
     /// Whether descendants may keep running after the command has exited by itself.
-    pub(super) leave_running: bool,
+    pub(crate) leave_running: bool,
     /// How long the background processes of a command that has succeeded may take. With zero, they
     /// are treated like daemons.
-    pub(super) background_wait: Duration,
+    pub(crate) background_wait: Duration,
     /// Whether a forwarded signal also goes to the command's descendants.
-    pub(super) signal_descendants: bool,
+    pub(crate) signal_descendants: bool,
 }
 
 impl TerminationPolicy {

@@ -8,21 +8,21 @@ use redlock_console::{Audience, CommandTarget, Exit, Failure, clock};
 use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 
 use super::locks::LockKind;
-use super::options::Client;
 use crate::holder_format;
+use crate::subcommands::run::options::Client;
 
 /// Used to decide whether two hosts are executing the same scheduled run. Start times within one
 /// run differ by at most `--hold-at-least / SAME_RUN_DIVISOR`. Different runs are further apart,
 /// because `--hold-at-least` is slightly less than the interval between scheduled runs.
-pub(super) const SAME_RUN_DIVISOR: u32 = 2;
+pub(crate) const SAME_RUN_DIVISOR: u32 = 2;
 
 /// The information needed to report a skipped run.
-pub(super) struct SkipContext {
+pub(crate) struct SkipContext {
     /// The exit code of a skipped run, which `--conflict-exit-code` may override.
-    pub(super) exit: Exit,
-    pub(super) hold_at_least: Option<Duration>,
+    pub(crate) exit: Exit,
+    pub(crate) hold_at_least: Option<Duration>,
     /// When this run began, from [`clock::now`].
-    pub(super) began: u64,
+    pub(crate) began: u64,
 }
 
 impl SkipContext {
@@ -40,7 +40,7 @@ impl SkipContext {
 
     /// Checks that no node remembers a run whose `--hold-at-least` outlasts `wait`, the time for which
     /// this run would have waited for it. A quorum can lack the keys of that run after a data loss.
-    pub(super) async fn check_not_finished(
+    pub(crate) async fn check_not_finished(
         &self,
         client: &Client,
         keys: &[String],
@@ -70,7 +70,7 @@ impl SkipContext {
     }
 
     /// Converts the error of a failed attempt into a [`Failure`].
-    pub(super) async fn failure_from_error(
+    pub(crate) async fn failure_from_error(
         &self,
         client: &Client,
         kind: LockKind,
@@ -85,7 +85,7 @@ impl SkipContext {
 
     /// Builds the failure for a lock that another owner holds. The message names that owner where
     /// possible.
-    pub(super) async fn held_failure(
+    pub(crate) async fn held_failure(
         &self,
         client: &Client,
         kind: LockKind,
