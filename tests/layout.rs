@@ -61,7 +61,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("fenced", &["config", "error", "lock", "types"]),
     ("from_redis_rs", &["config", "error"]),
-    ("lock", &["config", "error", "lease", "protocol", "types"]),
+    (
+        "lock",
+        &["config", "counters", "error", "lease", "protocol", "types"],
+    ),
 ];
 
 /// Names that only some parts may use. `node` and `clock` hide them; `fenced` and `from_redis_rs` are

@@ -27,7 +27,15 @@ pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<S
     let ttl = nodes.settings.ttl.as_duration();
     let terms = nodes.settings.lease_terms(ttl, None).unwrap();
     let token = Token::new("me", nodes.env.random());
-    let lease = SharedLease::new(coordinator, &claim, token, terms, FenceProposal::Off);
+    let labels = LeaseLabels::default();
+    let lease = SharedLease::new(
+        coordinator,
+        &claim,
+        token,
+        terms,
+        FenceProposal::Off,
+        labels,
+    );
     let mut inner = lease.lock_inner();
     let state = &mut inner.state;
     state.handle_queued(NodeId(0), Epoch::FIRST);
