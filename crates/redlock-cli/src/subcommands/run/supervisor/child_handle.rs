@@ -1,6 +1,7 @@
 //! The handle through which `redlock run` controls the user's command: normally through the
 //! guardian process, or directly if the guardian was killed.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -10,24 +11,23 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::unistd::{self, getpgid, getpgrp, tcgetpgrp};
-use redlock_console::processes::{Descendants, KILL_TIMEOUT, Reaped, Reaper, now};
-use redlock_console::{Failure, clock};
+use redlock_console::Failure;
+use redlock_console::processes::{Descendants, Reaped, Reaper};
 use redlock_quorum::Guard;
 use rustix::process::{Pid, Signal, kill_process};
-use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::exec_shim;
-use super::guardian::{GuardianConfig, KILL_MARGIN};
-use super::guardian_protocol::{Channel, FromGuardian, ToGuardian};
+use super::guardian_driver::GuardianDriver;
+use super::guardian_protocol::{Channel, CommandExit, Delivery, FromGuardian, ToGuardian};
+use super::guardian_state::Event;
+use super::job::EnvVariable;
 use super::platform::{
     GROUP_OUTSIDE_NAMESPACE, is_trusted_peer, own_executable_command, random_socket_name,
     remove_socket, socket_address,
 };
-
-/// An environment variable for the command, as (name, value). The name begins with [`PREFIX`].
-pub(crate) type EnvVariable = (&'static str, String);
+use super::policy::GuardianConfig;
+use super::{exec_shim, now};
 
 /// The prefix of the environment variables that are set for the command. If the command is itself a
 /// client of this library, it interprets an unknown variable with this prefix as a setting.
@@ -44,48 +44,6 @@ const FENCING_TOKEN_VARIABLE: &str = "REDLOCK_FENCING_TOKEN";
 
 /// How long the guardian may take to start and connect, even on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
-/// The guardian's extra time to finish, counted from when the command should have ended. After
-/// that, the guardian is killed.
-const GUARDIAN_GRACE_PERIOD: Duration = Duration::from_secs(2);
-
-/// How often the lease is polled for a renewal within the time that the guardian has left. A
-/// renewal is more urgent the later it succeeds, so the polls get denser towards the deadline.
-const POLLS_PER_TIME_LEFT: u32 = 100;
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
-/// The smallest change of the deadline that is sent to the guardian. Two readings of one deadline
-/// differ slightly, because each reads the clock twice.
-const DEADLINE_CHANGE_MIN: Duration = Duration::from_millis(1);
-
-/// The policy for terminating the command and its descendants.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct TerminationPolicy {
-    /// Time from SIGTERM to SIGKILL.
-    pub(crate) kill_after: Duration,
-    /// The command gets SIGTERM when only this much of the lease is left.
-    pub(crate) lead_time: Duration,
-    /// Whether the user has chosen a `kill_after` that does not fit into the lease. Otherwise
-    /// SIGKILL comes before the lease ends.
-    pub(crate) may_outlast_lease: bool,
-    /// The command gets SIGTERM when it has run for this long.
-    pub(crate) max_hold: Option<Duration>,
-    /// Whether a forwarded SIGTERM is also followed by SIGKILL after `kill_after`.
-    pub(crate) limit_passed_on: bool,
-    /// Whether descendants may keep running after the command has exited by itself.
-    pub(crate) leave_running: bool,
-    /// How long the background processes of a command that has succeeded may take. With zero, they
-    /// are treated like daemons.
-    pub(crate) background_wait: Duration,
-    /// Whether a forwarded signal also goes to the command's descendants.
-    pub(crate) signal_descendants: bool,
-}
-
-impl TerminationPolicy {
-    /// The time after which a guardian that is terminating the command counts as unresponsive.
-    pub(super) fn max_duration(self) -> Duration {
-        self.kill_after + KILL_TIMEOUT + GUARDIAN_GRACE_PERIOD
-    }
-}
 
 /// A handle to the running command and its guardian process.
 #[derive(Debug)]
@@ -96,11 +54,12 @@ pub(super) struct Command {
     socket: String,
     program: OsString,
     guardian: Pid,
-    /// The last deadline that was sent to the guardian.
-    lease_until: u64,
     has_own_group: bool,
     descendants: Descendants,
-    termination: TerminationPolicy,
+    /// The guardian's state machine, once this process has taken it over.
+    substitute: Option<GuardianDriver>,
+    /// The messages of the substitute that have not been received.
+    inbox: VecDeque<FromGuardian>,
 }
 
 impl Command {
@@ -111,7 +70,7 @@ impl Command {
         command: &[OsString],
         guard: &Guard,
         variables: &[EnvVariable],
-        termination: TerminationPolicy,
+        config: GuardianConfig,
         reaper: &mut Reaper,
     ) -> Result<Self, Failure> {
         let failed = Failure::refused("start the command's guardian");
@@ -127,20 +86,13 @@ impl Command {
             "open a socket of the family AF_UNIX for the command's guardian",
         ))?;
         let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
-        let lease_until = lease_deadline_nanos(guard);
-        let max_hold = termination.max_hold.map_or(u64::MAX, clock::nanos);
-        let config = GuardianConfig {
-            group,
-            lease_until,
-            hold_until: clock::now().saturating_add(max_hold),
-            ending: termination,
-        };
         // Numbers and flags can always be serialized.
         let config = serde_json::to_string(&config).unwrap_or_default();
         let mut guardian = own_executable_command().map_err(failed)?;
         guardian.args(["run-guardian", "--socket", &socket]);
-        guardian.args(["--charge", &config, "--"]);
-        guardian.args(command);
+        guardian.args(["--supervision", &config]);
+        guardian.args(group.map(|group| format!("--group={group}")));
+        guardian.arg("--").args(command);
         let about_lock = [
             (RESOURCE_VARIABLE, guard.resource().to_owned()),
             (FENCING_TOKEN_VARIABLE, guard.fencing_token().to_string()),
@@ -169,34 +121,68 @@ impl Command {
             .await
             .map_err(failed)?;
         Ok(Self {
-            channel: Channel::new(stream),
+            channel: Channel::new(stream).await,
             listener,
             socket,
             program,
             guardian,
-            lease_until,
             has_own_group: group.is_none(),
             descendants,
-            termination,
+            substitute: None,
+            inbox: VecDeque::new(),
         })
     }
 
-    /// Receives the guardian's next message, or `None` if the guardian was killed. Cancel safe.
-    pub(super) async fn next_guardian_message(&mut self) -> Option<FromGuardian> {
-        let message = self.channel.receive().await;
+    /// Receives the guardian's next message, or `None` if the guardian has died. Reaps children in
+    /// the meantime. Cancel safe.
+    pub(super) async fn receive(&mut self, reaper: &mut Reaper) -> Option<FromGuardian> {
+        while let Some(substitute) = &mut self.substitute {
+            if let Some(message) = self.inbox.pop_front() {
+                return Some(message);
+            }
+            substitute.wait(reaper).await;
+            substitute.handle(Event::Tick, now(), &mut |message| {
+                self.inbox.push_back(message)
+            });
+        }
+        let message = loop {
+            tokio::select! {
+                biased;
+                message = self.channel.receive() => break message,
+                () = reaper.wait_for_child_exit() => {}
+            }
+            // The guardian has died, and the channel has not shown that yet.
+            if let Some(status) = self.descendants.reap().command {
+                break Some(FromGuardian::Ended(CommandExit {
+                    status,
+                    ending_signals: 0,
+                    may_have_work: false,
+                }));
+            }
+        };
         if let Some(FromGuardian::Started(pid)) = message
             && let Some(pid) = Pid::from_raw(pid)
         {
             self.descendants.set_command(pid, self.has_own_group);
-        } else if let Some(FromGuardian::Ended(status)) = message {
-            self.descendants.set_status(status);
+        } else if let Some(FromGuardian::Ended(_)) = message {
+            self.descendants.forget_command();
         }
         message
     }
 
-    /// Returns the command's status, once the guardian or this process has reaped it.
-    pub(super) fn status(&self) -> Option<ExitStatus> {
-        self.descendants.status().map(ExitStatus::from_raw)
+    pub(super) fn send(&mut self, message: ToGuardian) {
+        let Some(substitute) = &mut self.substitute else {
+            return self.channel.send(&message);
+        };
+        let mut send = |message| self.inbox.push_back(message);
+        substitute.handle(Event::Message(message), now(), &mut send);
+    }
+
+    /// Supervises the processes that a dead guardian has left behind. On Linux, the kernel has
+    /// already killed the command itself, unless the command has changed its user or group.
+    pub(super) fn take_over(&mut self, config: GuardianConfig) {
+        let descendants = std::mem::take(&mut self.descendants);
+        self.substitute = Some(GuardianDriver::new(config, descendants));
     }
 
     /// Returns the failure if the process ended because the command could not be executed.
@@ -208,66 +194,21 @@ impl Command {
         })
     }
 
-    /// Forwards a signal that we received, unless the terminal has sent it to the command as well.
-    pub(super) async fn forward_signal(&mut self, signal: Signal) {
+    /// Returns how a signal that we have received reaches the command.
+    pub(super) fn delivery_of(&self, signal: Signal) -> Delivery {
         // Check the command's process group. Some commands, such as `timeout`, create their own
         // group, and then miss the signals from the terminal.
         let group_of = |pid: Pid| getpgid(Some(unistd::Pid::from_raw(pid.as_raw_nonzero().get())));
         let group = self.descendants.command().map(group_of);
         let is_reached = !matches!(group, Some(Ok(group)) if group != getpgrp());
         match guess_signal_origin(signal) {
-            SignalOrigin::Terminal if is_reached => {}
-            SignalOrigin::Terminal | SignalOrigin::Process => {
-                self.channel
-                    .send(&ToGuardian::Signal(signal.as_raw()))
-                    .await;
-            }
+            SignalOrigin::Terminal if is_reached => Delivery::Done,
+            SignalOrigin::Terminal | SignalOrigin::Process => Delivery::Forward,
         }
     }
 
-    pub(super) async fn stop_waiting(&mut self) {
-        self.channel.send(&ToGuardian::StopWaiting).await;
-    }
-
-    pub(super) async fn terminate(&mut self) {
-        self.channel.send(&ToGuardian::End).await;
-    }
-
-    /// Sends the lease's deadline to the guardian if it has changed. Returns the time until the
-    /// next call is due.
-    pub(super) async fn update_deadline(&mut self, guard: &Guard) -> Duration {
-        let lease_until = lease_deadline_nanos(guard);
-        let change = Duration::from_nanos(lease_until.abs_diff(self.lease_until));
-        if change >= DEADLINE_CHANGE_MIN && guard.is_valid() {
-            self.lease_until = lease_until;
-            let message = ToGuardian::LeaseUntil(lease_until);
-            self.channel.send(&message).await;
-        }
-        let left = guard.remaining().saturating_sub(self.termination.lead_time);
-        (left / POLLS_PER_TIME_LEFT).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
-    }
-
-    /// Kills a guardian that has not ended the command in time, as after a pause of the host. The
-    /// time for stopping has passed by then.
-    pub(super) fn kill_guardian(&mut self) {
+    pub(super) fn kill_guardian(&self) {
         let _ = kill_process(self.guardian, Signal::KILL);
-        self.termination.kill_after = Duration::ZERO;
-    }
-
-    /// Reaps the children that have ended. The command is one of them once the guardian has died.
-    pub(super) fn reap_children(&mut self) {
-        self.descendants.reap();
-    }
-
-    /// Terminates the processes that a killed guardian has left behind, by the guardian's rules. On
-    /// Linux, the kernel has already killed the command itself, unless the command has changed its
-    /// user or group. Returns the processes that could not be killed.
-    pub(super) async fn terminate_without_guardian(&mut self, guard: &Guard) -> Vec<String> {
-        let kill_at = now() + self.termination.kill_after;
-        let may_outlast_lease = self.termination.may_outlast_lease;
-        let is_time =
-            || now() >= kill_at || (!may_outlast_lease && guard.remaining() <= KILL_MARGIN);
-        self.descendants.terminate_and_wait(is_time).await
     }
 }
 
@@ -323,10 +264,6 @@ fn accept_pending(listener: &net::UnixListener, guardian: Pid) -> io::Result<Opt
         }
     }
     Ok(None)
-}
-
-fn lease_deadline_nanos(guard: &Guard) -> u64 {
-    clock::now().saturating_add(clock::nanos(guard.remaining()))
 }
 
 /// The origin of a signal.

@@ -2,42 +2,54 @@
 
 use std::io;
 
+use rustix::io::ioctl_fionread;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
+use super::Moment;
+
 /// A message from `redlock run` to the guardian.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum ToGuardian {
-    /// The lease deadline, in nanoseconds of [`redlock_console::clock`]. The guardian ends the
-    /// command by that time unless a later deadline has arrived. So the command ends with the
-    /// lease even if `redlock run` is paused, as by SIGSTOP.
-    LeaseUntil(u64),
-    /// Forward the signal with this number to the command.
-    Signal(i32),
-    /// End the wait for background processes, or skip it if it has not begun.
-    StopWaiting,
+    /// The lease deadline. The guardian ends the command by that time unless a later deadline has
+    /// arrived. So the command ends with the lease even if `redlock run` is paused, as by SIGSTOP.
+    LeaseUntil(Moment),
+    /// `redlock run` has received the signal with this number.
+    Signal(i32, Delivery),
     /// Terminate the command and its descendants.
     End,
 }
 
+/// How a signal reaches the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Delivery {
+    Forward,
+    /// The terminal has sent it to the command as well.
+    Done,
+}
+
 /// A message from the guardian to `redlock run`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum FromGuardian {
     /// The command has started with this process id.
     Started(i32),
     /// The command's process could not be spawned. Holds the OS error number.
     NotStarted(i32),
-    /// The command has exited with this raw `waitpid` status. Its descendants may still be running.
-    Ended(i32),
+    /// The command has exited. Its descendants may still be running.
+    Ended(CommandExit),
     /// Only the lead time is left until the last deadline that the guardian received, and the
     /// guardian is terminating the command. The lease may still be renewed.
     DeadlinePassed,
     /// `max_hold` has passed, and the guardian is terminating the command.
     HeldTooLong,
-    /// The command has succeeded, and the guardian begins to wait for these background processes.
+    /// The command has succeeded, and has left these background processes.
+    WorkFound(Vec<String>),
+    /// No background process is left, or there was none. Daemons may still be running.
+    WorkEnded,
+    /// These background processes need longer than daemons get, and the guardian waits for them.
     Awaited(Vec<String>),
     /// The wait has ended before these background processes, and the guardian is terminating them.
     CutShort(Vec<String>, BackgroundLimit),
@@ -48,16 +60,32 @@ pub(super) enum FromGuardian {
     Overdue(Vec<String>),
     /// No descendant of the command is left.
     Gone,
+    /// The guardian leaves the descendants alone, because of `--leave-running`.
+    Detached,
     /// These processes could not be killed, and the guardian has given up.
     Stuck(Vec<String>),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct CommandExit {
+    /// The raw `waitpid` status.
+    pub(super) status: i32,
+    /// How many [ending signals](redlock_console::signals::ENDING) the guardian had received by then.
+    /// Later ones have not reached the command, but may have reached its background processes.
+    pub(super) ending_signals: u32,
+    /// Whether the command has left processes that count as background work until the guardian has
+    /// examined them. They may exit before it can.
+    pub(super) may_have_work: bool,
+}
+
 /// The limit that has ended the wait for background processes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum BackgroundLimit {
-    /// `--wait-for-background`, which [`ToGuardian::StopWaiting`] can shorten.
+    /// `--wait-for-background`.
     Wait,
     MaxHold,
+    /// The signal with this number.
+    Signal(i32),
 }
 
 /// One end of the socket between `redlock run` and the guardian. When either process dies, the
@@ -66,30 +94,63 @@ pub(super) enum BackgroundLimit {
 pub(super) struct Channel {
     lines: Lines<BufReader<OwnedReadHalf>>,
     writer: OwnedWriteHalf,
+    /// What has not fitted into the socket, because the peer is paused.
+    unsent: Vec<u8>,
 }
 
 impl Channel {
-    pub(super) fn new(stream: UnixStream) -> Self {
+    pub(super) async fn new(stream: UnixStream) -> Self {
+        // Until then, tokio would refuse to write. An error shows in the first read.
+        let _ = stream.writable().await;
         let (reader, writer) = stream.into_split();
         Self {
             lines: BufReader::new(reader).lines(),
             writer,
+            unsent: Vec::new(),
         }
     }
 
-    /// Sends a message. An error is ignored, because it means that the peer has died.
-    pub(super) async fn send(&mut self, message: &impl Serialize) {
-        if let Ok(line) = serde_json::to_string(message) {
-            let _ = self.writer.write_all(format!("{line}\n").as_bytes()).await;
+    /// Sends a message. Never waits, because a paused peer must not delay a signal.
+    pub(super) fn send(&mut self, message: &impl Serialize) {
+        if let Ok(line) = serde_json::to_vec(message) {
+            self.unsent.extend(line);
+            self.unsent.push(b'\n');
+            self.write_unsent();
+        }
+    }
+
+    /// Waits until all messages have been sent, or the peer has died.
+    pub(super) async fn flush(&mut self) {
+        while !self.unsent.is_empty() && self.writer.writable().await.is_ok() {
+            self.write_unsent();
+        }
+    }
+
+    fn write_unsent(&mut self) {
+        match self.writer.try_write(&self.unsent) {
+            Ok(written) => drop(self.unsent.drain(..written)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            // The peer has died.
+            Err(_) => self.unsent.clear(),
         }
     }
 
     /// Receives the next message, or `None` if the peer has died. Cancel safe.
     pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
-        let line = self.lines.next_line().await;
-        let message = line.and_then(|line| line.ok_or_else(|| io::ErrorKind::UnexpectedEof.into()));
-        message
-            .ok()
-            .and_then(|line| serde_json::from_str(&line).ok())
+        loop {
+            tokio::select! {
+                line = self.lines.next_line() => return serde_json::from_str(&line.ok()??).ok(),
+                Ok(()) = self.writer.writable(), if !self.unsent.is_empty() => self.write_unsent(),
+            }
+        }
+    }
+
+    /// Whether the socket has unread data. After a pause, the runtime can fire a timer before it has
+    /// noticed that data.
+    pub(super) fn has_unread(&self) -> bool {
+        ioctl_fionread(self.writer.as_ref()).is_ok_and(|bytes| bytes > 0)
     }
 }
+
+#[cfg(test)]
+mod tests;

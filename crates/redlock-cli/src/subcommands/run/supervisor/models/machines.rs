@@ -1,0 +1,159 @@
+//! The model's drivers of the two state machines.
+
+use redlock_console::processes::Sweep;
+use rustix::process::Signal;
+
+use super::super::guardian_protocol::Delivery;
+use super::super::guardian_state::{Action, Event, GuardianState};
+use super::super::job_state;
+use super::super::policy::GuardianConfig;
+use super::{COMMAND, DESCENDANT, Mistake, Mortality, Process, Role, Step, SupervisorModel, World};
+
+impl SupervisorModel {
+    pub(super) fn new_guardian(&self, mut config: GuardianConfig) -> GuardianState {
+        config.policy.may_outlast_lease |= self.mistake == Some(Mistake::LeaseIgnored);
+        GuardianState::new(config)
+    }
+
+    pub(super) fn run_tool(&self, world: &mut World, step: Step) {
+        use job_state::{Action, Event};
+
+        let Some(mut tool) = world.tool.take() else {
+            return;
+        };
+        world.has_resumed = false;
+        let event = if step == Step::ToolReceives {
+            let message = world.to_tool.pop_front().flatten();
+            Some(message.map_or(Event::GuardianDied, Event::Message))
+        } else if step == Step::ToolSeesSignal {
+            let signal = world.signals.pop_front().and_then(Signal::from_named_raw);
+            signal.map(|signal| Event::Signal(signal, Delivery::Forward))
+        } else {
+            None
+        };
+        for event in event.into_iter().chain([Event::Tick(world.lease_left())]) {
+            for action in tool.handle(event, world.now) {
+                match action {
+                    Action::Send(message) => {
+                        let event = super::guardian_state::Event::Message(message);
+                        world.to_guardian.push_back(event);
+                    }
+                    Action::KillGuardian => world.end_guardian(),
+                    Action::TakeOver(config) => {
+                        world.guardian = Some(self.new_guardian(config));
+                        world.is_substitute = true;
+                        world.to_guardian.clear();
+                    }
+                    Action::RestoreTerminal | Action::Notify(_) => {}
+                }
+            }
+        }
+        if tool.wake_at().is_some() {
+            world.tool = Some(tool);
+        } else {
+            self.judge_ending(world, &tool);
+        }
+    }
+
+    pub(super) fn run_guardian(&self, world: &mut World) {
+        let Some(mut guardian) = world.guardian.take() else {
+            return;
+        };
+        let mut events = Vec::from_iter(world.result.take());
+        if events.is_empty() {
+            events = self.reap(world);
+            events.push(world.to_guardian.pop_front().unwrap_or(Event::Tick));
+        }
+        for event in events {
+            for action in guardian.handle(event, world.now) {
+                world.result = self.perform(world, action);
+            }
+        }
+        if guardian.wake_at().is_some() {
+            world.guardian = Some(guardian);
+        } else {
+            world.end_guardian();
+        }
+    }
+
+    fn reap(&self, world: &mut World) -> Vec<Event> {
+        let mut events = Vec::new();
+        let [command, descendant] = &mut world.processes;
+        if let Process::Exited(status) = *command {
+            *command = Process::Reaped;
+            let is_outlived = *descendant != Process::Reaped;
+            events.push(Event::CommandExited {
+                status,
+                is_outlived: is_outlived && self.mistake != Some(Mistake::WorkMustBeSeen),
+            });
+        }
+        if let Process::Exited(_) = descendant {
+            *descendant = Process::Reaped;
+            events.push(Event::OrphanExited);
+        }
+        if world.processes == [Process::Reaped; 2] {
+            events.push(Event::AllExited);
+        }
+        events
+    }
+
+    /// Returns the indices of the running processes that the guardian can find.
+    fn find(&self, world: &World) -> Vec<usize> {
+        let is_hidden =
+            self.scenario.role == Role::HiddenWork && world.processes[COMMAND].is_alive();
+        let mut found = vec![COMMAND];
+        found.extend((!is_hidden).then_some(DESCENDANT));
+        found.retain(|index| world.processes[*index].is_alive());
+        found
+    }
+
+    fn perform(&self, world: &mut World, action: Action) -> Option<Event> {
+        let found = self.find(world);
+        let names = found.iter().map(ToString::to_string);
+        match action {
+            Action::Send(message) => world.to_tool.push_back(Some(message)),
+            Action::SendNames(listing) => {
+                let message = listing.to_message(names.collect());
+                world.to_tool.push_back(Some(message));
+            }
+            Action::SignalCommand(signal) | Action::SignalAll(signal) => {
+                if found.contains(&COMMAND) {
+                    world.record.has_forwarded_term |= signal == Signal::TERM;
+                } else if action == Action::SignalAll(signal) {
+                    self.record_signal(world, DESCENDANT);
+                }
+            }
+            Action::Terminate => {
+                for index in found {
+                    self.record_signal(world, index);
+                }
+            }
+            Action::FindWork => {
+                let work = names.filter(|_| self.scenario.role != Role::Daemon);
+                return Some(Event::WorkSearched(Some(work.collect())));
+            }
+            Action::TerminateFeeders => return Some(Event::FeedersTerminated(Vec::new())),
+            Action::Kill => return Some(Event::Swept(self.kill(world, &found))),
+        }
+        None
+    }
+
+    fn kill(&self, world: &mut World, found: &[usize]) -> Sweep {
+        world.record.has_sent_kill = true;
+        let mut sweep = Sweep::NoNewChild;
+        for &index in found {
+            self.record_signal(world, index);
+            if world.processes[index] == Process::Running {
+                world.processes[index] = Process::Killed(world.now);
+                if self.mortality(index) != Mortality::Refuses {
+                    sweep = Sweep::NewChild;
+                }
+            }
+        }
+        match self.mistake {
+            Some(Mistake::OneTimeoutForAll) => Sweep::NoNewChild,
+            Some(Mistake::NeverGivesUp) => Sweep::NewChild,
+            Some(Mistake::LeaseIgnored | Mistake::WorkMustBeSeen) | None => sweep,
+        }
+    }
+}
