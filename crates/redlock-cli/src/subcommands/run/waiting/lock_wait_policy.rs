@@ -6,16 +6,14 @@
 //! at most half of `--hold-at-least`, even if it then loses its quorum. A host that has seen only an
 //! outage may wait longer; see [`OutageLimit`].
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::time::Duration;
 
 use redlock_console::processes::now;
-use redlock_console::{Report, node_lines};
-use redlock_quorum::{LockError, NodeFailure, NodeStatus, Redlock};
-use tokio::time::{Instant, sleep};
+use redlock_quorum::{LockError, Redlock};
+use tokio::time::Instant;
 
 use super::locks::{AcquiredLock, LockHandle};
+use super::outage_notices::Overtime;
 use super::skip_message::SAME_RUN_DIVISOR;
 
 /// A host stops waiting at least this long before `--hold-at-least` ends, so that the job does not
@@ -29,7 +27,6 @@ const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum remaining time for another attempt. With less, the attempt would only report a
 /// timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
-const QUARANTINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a job waits while there is no quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,36 +46,43 @@ pub(crate) struct JobWaitPolicy {
     pub(crate) max_wait: Duration,
     pub(crate) outage_limit: OutageLimit,
     pub(crate) node_timeout: Duration,
-    pub(crate) report: Report,
 }
 
 impl JobWaitPolicy {
+    /// The wait for a lock that another host holds.
+    pub(crate) fn if_contended(&self) -> Duration {
+        self.max_wait.min(self.hold_at_least / SAME_RUN_DIVISOR)
+    }
+
+    /// The wait for a quorum.
+    fn longest(&self) -> Duration {
+        let within_hold = self.hold_at_least.saturating_sub(START_SKEW_MARGIN);
+        match self.outage_limit {
+            OutageLimit::WithinHold => self.max_wait.min(within_hold),
+            OutageLimit::MaxWait => self.max_wait,
+        }
+    }
+
+    /// The time in which the job waits beyond the only limit that the library knows, if the user is
+    /// to be told why. A job with `--conflict-exit-code 0` may yet be skipped, and cron would mail
+    /// the notice.
+    pub(crate) fn reported_overtime(&self) -> Option<Overtime> {
+        match self.outage_limit {
+            OutageLimit::WithinHold => None,
+            OutageLimit::MaxWait => Some(Overtime {
+                began: self.began,
+                span: self.if_contended()..self.longest(),
+            }),
+        }
+    }
+
     pub(crate) async fn lock(
         &self,
         redlock: &Redlock,
         locks: &LockHandle,
     ) -> Result<AcquiredLock, LockError> {
-        let if_contended = self.max_wait.min(self.hold_at_least / SAME_RUN_DIVISOR);
-        let within_hold = self.hold_at_least.saturating_sub(START_SKEW_MARGIN);
-        let longest = match self.outage_limit {
-            OutageLimit::WithinHold => self.max_wait.min(within_hold),
-            OutageLimit::MaxWait => self.max_wait,
-        };
-        // A job with `--conflict-exit-code 0` may yet be skipped, and cron would mail the notice.
-        let reports = self.outage_limit == OutageLimit::MaxWait;
-        tokio::select! {
-            result = self.acquire(redlock, locks, if_contended, longest) => result,
-            never = self.report_quarantine(redlock, if_contended, longest), if reports => match never {},
-        }
-    }
-
-    async fn acquire(
-        &self,
-        redlock: &Redlock,
-        locks: &LockHandle,
-        if_contended: Duration,
-        longest: Duration,
-    ) -> Result<AcquiredLock, LockError> {
+        let if_contended = self.if_contended();
+        let longest = self.longest();
         // The error describes only the last attempt. This client makes none for any other lock.
         let was_held =
             |last: &LockError| last.is_contended() || redlock.stats().attempts.contended > 0;
@@ -109,34 +113,6 @@ impl JobWaitPolicy {
             max_wait: waited,
             last,
         })
-    }
-
-    /// Reports once a quarantine that the job will wait out. The library reports one that ends
-    /// within `if_contended`, which is the only wait that it knows. Cancel safe.
-    async fn report_quarantine(
-        &self,
-        redlock: &Redlock,
-        if_contended: Duration,
-        longest: Duration,
-    ) -> Infallible {
-        let is_quarantined =
-            |node: &NodeStatus| node.failure().and_then(NodeFailure::quarantine).is_some();
-        loop {
-            // `ready` sends requests, and `nodes` does not.
-            if redlock.nodes().iter().any(is_quarantined)
-                && let Err(error) = redlock.ready(Duration::ZERO).await.map_err(LockError::from)
-                && let Some(left) = error.quarantine()
-                && (if_contended..longest).contains(&(now() - self.began + left))
-            {
-                self.report.notice(format_args!(
-                    "waiting another {:.1} s for nodes in quarantine{}",
-                    left.as_secs_f64(),
-                    error.votes().map(node_lines).unwrap_or_default()
-                ));
-                return pending().await;
-            }
-            sleep(QUARANTINE_CHECK_INTERVAL).await;
-        }
     }
 }
 

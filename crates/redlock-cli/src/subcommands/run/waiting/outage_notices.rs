@@ -1,11 +1,13 @@
 //! Outage notices: while the tool waits for a lock, reports when and why this host cannot get one.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::time::Duration;
 
+use redlock_console::processes::now;
 use redlock_console::{Failure, node_lines};
-use redlock_quorum::{NodeFailure, NodeStatus, Settings};
-use tokio::time::sleep;
+use redlock_quorum::{LockError, NodeFailure, NodeStatus, Settings};
+use tokio::time::{Instant, sleep};
 
 use crate::node_report::{affects_only_new_clients, form_quorum};
 use crate::subcommands::run::options::Client;
@@ -15,8 +17,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// more time than a node restart takes, so a restart is not reported.
 const CHECKS_FOR_OUTAGE: u32 = 5;
 
+/// The part of a wait that lies beyond the limit that the library was given. The library reports a
+/// quarantine that ends within its limit, and the tool one that ends in the overtime.
+pub(crate) struct Overtime {
+    pub(crate) began: Instant,
+    /// Counted from `began`.
+    pub(crate) span: Range<Duration>,
+}
+
 /// Monitors the nodes, and reports the start and the end of each outage once. Cancel safe.
-pub(crate) async fn report_outages(client: &Client) -> Infallible {
+pub(crate) async fn report_outages(client: &Client, mut overtime: Option<Overtime>) -> Infallible {
     let Client {
         redlock,
         settings,
@@ -38,7 +48,21 @@ pub(crate) async fn report_outages(client: &Client) -> Infallible {
             ));
         }
         is_clock_wrong = clock.is_err();
-        match outage.update(QuorumAvailability::of(&redlock.nodes(), settings)) {
+        let availability = QuorumAvailability::of(&redlock.nodes(), settings);
+        if availability == QuorumAvailability::Soon
+            && let Some(Overtime { began, span }) = &overtime
+            && let Err(error) = redlock.ready(Duration::ZERO).await.map_err(LockError::from)
+            && let Some(left) = error.quarantine()
+            && span.contains(&(now() - *began + left))
+        {
+            report.notice(format_args!(
+                "waiting another {:.1} s for nodes in quarantine{}",
+                left.as_secs_f64(),
+                error.votes().map(node_lines).unwrap_or_default()
+            ));
+            overtime = None;
+        }
+        match outage.update(availability) {
             Some(OutageEvent::Over) => report.notice("a quorum is available again"),
             Some(OutageEvent::Begun) => {
                 if let Err(error) = redlock.ready(Duration::ZERO).await {
@@ -57,7 +81,7 @@ pub(crate) async fn report_outages(client: &Client) -> Infallible {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QuorumAvailability {
     Now,
-    /// A quorum is available once quarantines have ended. The library reports quarantines itself.
+    /// A quorum is available once quarantines have ended.
     Soon,
     Never,
 }

@@ -26,7 +26,6 @@ async fn wait(
         max_wait: Duration::from_secs(max_wait),
         outage_limit,
         node_timeout: Duration::from_millis(50),
-        report: Report::Quiet,
     };
     let waiting = async {
         let result = wait.lock(&redlock, &locks).await;
