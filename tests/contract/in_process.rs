@@ -41,6 +41,32 @@ async fn injected_faults_cause_contention_lock_loss_and_no_quorum() {
     drop(mutex.lock().await.unwrap());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_link_has_its_own_faults_and_those_of_its_cluster() {
+    let cluster = InProcessCluster::new();
+    let link = cluster.link();
+    let clients = [link.connect().await, cluster.link().connect().await];
+    let can_lock = async || {
+        // Long enough for a client to reconnect.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let first = clients[0].try_lock("first").await;
+        let second = clients[1].try_lock("second").await;
+        [first.is_ok(), second.is_ok()]
+    };
+    link.clone().cut_off();
+    cluster.reconnect();
+    assert_eq!(can_lock().await, [false, true]);
+    cluster.cut_off();
+    link.reconnect();
+    assert_eq!(can_lock().await, [false, false]);
+    cluster.reconnect();
+    link.delay(Duration::from_millis(150));
+    assert_eq!(can_lock().await, [true, true]);
+    // Only the sum exceeds the node timeout.
+    cluster.delay(Duration::from_millis(150));
+    assert_eq!(can_lock().await, [false, true]);
+}
+
 /// The bug: a node applied the delay to each of a client's commands in sequence, so ten concurrent
 /// locks got no quorum.
 #[tokio::test(start_paused = true)]
