@@ -181,6 +181,31 @@ async fn postgres_accepts_the_current_holder_after_a_serialization_error() {
     assert_eq!(postgres::read_balance(&current, 2, 7).await.unwrap(), 100);
 }
 
+/// Pauses a holder after its write in an open transaction. Returns the balance that the next holder
+/// reads, or `None` if the row is still locked after the default TTL.
+async fn read_beside_paused_writer(schema: &str, begin: &str) -> Option<i64> {
+    let paused = connect_postgres(schema).await;
+    let next = connect_postgres(schema).await;
+    let setup = format!("{}; INSERT INTO account VALUES (7, 100)", postgres::TABLE);
+    paused.batch_execute(&setup).await.unwrap();
+    postgres::read_balance(&paused, 1, 7).await.unwrap();
+    paused.batch_execute(begin).await.unwrap();
+    postgres::write_balance(&paused, 1, 7, 90).await.unwrap();
+
+    let reading = postgres::read_balance(&next, 2, 7);
+    let read = tokio::time::timeout(Duration::from_secs(10), reading).await;
+    let resumed = paused.batch_execute("COMMIT").await;
+    assert_eq!(resumed.is_err(), read.is_ok(), "{schema}: {resumed:?}");
+    read.ok().map(Result::unwrap)
+}
+
+#[tokio::test]
+async fn postgres_rolls_back_a_writer_that_is_paused_in_its_transaction() {
+    let documented = read_beside_paused_writer("timeout", statement("postgres-begin"));
+    let control = read_beside_paused_writer("no_timeout", "BEGIN");
+    assert_eq!(tokio::join!(documented, control), (Some(100), None));
+}
+
 /// How long a request to the object store waits before it takes effect.
 const REQUEST_DELAY: Duration = Duration::from_millis(1);
 
