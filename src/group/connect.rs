@@ -33,6 +33,7 @@ pub(crate) trait Network {
 
 /// A runtime that keeps running, and can reach the nodes, while the client's runtime is blocked.
 pub(crate) trait SideRuntime: Network + Send + Sync {
+    /// Runs `task`, or drops it if the runtime cannot start.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
     /// Limits how many watchdogs of the process start a takeover at the same time.

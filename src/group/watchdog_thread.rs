@@ -28,40 +28,51 @@ struct Inbox {
     pid: Option<u32>,
     /// New for each thread. After a fork, the old one points into the stack of a thread that is gone.
     wake: Arc<Notify>,
+    /// Whether the latest start of the thread has failed.
+    has_start_failed: bool,
 }
 
-/// Runs a task on the watchdog thread, and starts the thread if necessary.
+/// Runs a task on the watchdog thread, and starts the thread if necessary. If the thread cannot
+/// start, for lack of threads or file descriptors, the task is dropped.
 pub(super) fn spawn(task: BoxFuture<'static, ()>) {
     let mut inbox = INBOX.lock();
     let process = Some(std::process::id());
     if inbox.pid != process {
-        // If `pid` names another process, the tasks were inherited through a fork, so discard them.
-        // If `pid` is `None`, keep the tasks: they are our own, left from a failed start of the
-        // thread.
-        if inbox.pid.take().is_some() {
-            inbox.tasks.clear();
-        }
+        // Any tasks were inherited through a fork.
+        inbox.tasks.clear();
         inbox.wake = Arc::default();
-        match spawn_thread(run_thread) {
-            Ok(()) => inbox.pid = process,
-            Err(error) => {
+        if let Err(error) = spawn_thread(run_thread) {
+            if inbox.handle_failed_start() {
                 tracing::warn!(%error, "no thread that renews locks while synchronous work blocks their runtime");
             }
+            return;
         }
+        inbox.pid = process;
     }
     inbox.tasks.push(task);
     inbox.wake.notify_one();
 }
 
+impl Inbox {
+    /// Drops the tasks. Returns whether to log the failure, which is the first since the last start.
+    fn handle_failed_start(&mut self) -> bool {
+        self.pid = None;
+        self.tasks.clear();
+        !std::mem::replace(&mut self.has_start_failed, true)
+    }
+}
+
 fn run_thread() {
     match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
+            INBOX.lock().has_start_failed = false;
             mute_thread();
             runtime.block_on(spawn_tasks_until_idle());
         }
         Err(error) => {
-            INBOX.lock().pid = None;
-            tracing::warn!(%error, "locks are not renewed while synchronous work blocks their runtime");
+            if INBOX.lock().handle_failed_start() {
+                tracing::warn!(%error, "locks are not renewed while synchronous work blocks their runtime");
+            }
         }
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Coordinator;
 use super::renewal::{InFlightRenewals, group_by_node};
+use super::schedule::Schedule;
 use super::shared_lease::SharedLease;
 use crate::group::{NodeGroup, SideRuntime};
 use crate::node::Node;
@@ -37,17 +38,39 @@ const TAKEOVER_LINGER: Duration = Duration::from_secs(2);
 /// expire, so that other clients get the locks.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// Starts the client's watchdog unless it is running.
+/// Starts the client's watchdog unless it is running. Each lock and each check of the renewer calls
+/// this, so a start that has failed is repeated.
 pub(super) fn ensure_watchdog(coordinator: &Arc<Coordinator>) {
     let Some(side) = &coordinator.side_runtime else {
         return;
     };
-    if !coordinator
-        .schedule
-        .is_watched
-        .swap(true, Ordering::Relaxed)
-    {
-        side.spawn(run_watchdog(Arc::downgrade(coordinator), Arc::clone(side)).boxed());
+    let schedule = &coordinator.schedule;
+    if schedule.is_watched.swap(true, Ordering::Relaxed) {
+        return;
+    }
+    let pending = PendingStart(Arc::downgrade(schedule));
+    let watchdog = run_watchdog(Arc::downgrade(coordinator), Arc::clone(side));
+    let task = async move {
+        pending.finish();
+        watchdog.await;
+    };
+    side.spawn(task.boxed());
+}
+
+/// A watchdog that has not run yet. If the side runtime drops it, its schedule is unwatched again.
+struct PendingStart(Weak<Schedule<Arc<SharedLease>>>);
+
+impl PendingStart {
+    fn finish(mut self) {
+        self.0 = Weak::new();
+    }
+}
+
+impl Drop for PendingStart {
+    fn drop(&mut self) {
+        if let Some(schedule) = self.0.upgrade() {
+            schedule.is_watched.store(false, Ordering::Relaxed);
+        }
     }
 }
 
@@ -135,7 +158,7 @@ fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
     }
 }
 
-/// Stops watching a deadlocked runtime. The client's next lock starts another watchdog.
+/// Stops watching a deadlocked runtime. The client's next lock or renewal starts another watchdog.
 fn stop_watching_deadlocked_runtime(coordinator: &Coordinator, dead_for: Duration) {
     let schedule = &coordinator.schedule;
     schedule.is_watched.store(false, Ordering::Relaxed);

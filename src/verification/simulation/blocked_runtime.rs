@@ -228,6 +228,28 @@ async fn a_late_watchdog_reply_from_before_a_rollback_allows_no_second_holder() 
     }
 }
 
+/// The client takes its first lock while its process can start no thread. After that shortage, it
+/// either takes another lock or only renews the first one, and then blocks its runtime.
+#[tokio::test(start_paused = true)]
+async fn a_watchdog_that_failed_to_start_is_started_by_the_next_lock_or_renewal() {
+    for takes_another_lock in [true, false] {
+        let fleet = Fleet::new();
+        let service = BlockableClient::start(&fleet, Fleet::builder(), fleet.new_sockets(0)).await;
+        service.sockets.set_lacks_threads(true);
+        let mut guards = vec![service.redlock.lock(KEY).await.unwrap()];
+        sleep(SECOND).await;
+        service.sockets.set_lacks_threads(false);
+        if takes_another_lock {
+            guards.push(service.redlock.lock("another").await.unwrap());
+        } else {
+            sleep(SECOND * 4).await;
+        }
+        service.env.block_runtime();
+        sleep(SECOND * 30).await;
+        assert!(guards.iter().all(Guard::is_valid), "{takes_another_lock}");
+    }
+}
+
 /// Simulates a permanent deadlock of all threads of the runtime.
 #[tokio::test(start_paused = true)]
 async fn the_lock_of_a_blocked_runtime_expires_after_about_ten_minutes() {

@@ -33,6 +33,7 @@ struct ProcessSockets {
     is_dead: AtomicBool,
     is_paused: AtomicBool,
     is_full: AtomicBool,
+    lacks_threads: AtomicBool,
     takeovers: Semaphore,
     open: Mutex<Vec<(usize, Weak<Mutex<Socket>>)>>,
 }
@@ -70,6 +71,7 @@ impl Sockets {
             is_dead: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
+            lacks_threads: AtomicBool::new(false),
             takeovers: Semaphore::new(TAKEOVERS_MAX),
             open: Mutex::default(),
         }))
@@ -141,6 +143,11 @@ impl Sockets {
     /// Fills the send buffers of all connections for good, so that no write completes.
     pub(super) fn fill_send_buffers(&self) {
         self.0.is_full.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets whether the watchdog's thread fails to start.
+    pub(super) fn set_lacks_threads(&self, lacks_threads: bool) {
+        self.0.lacks_threads.store(lacks_threads, Ordering::Relaxed);
     }
 
     /// Waits until the process writes to any connection.
@@ -218,7 +225,9 @@ fn close(socket: &Mutex<Socket>) {
 /// running when a fault blocks the client's runtime, which suspends only the client's own tasks.
 impl SideRuntime for Sockets {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        tokio::spawn(task);
+        if !self.0.lacks_threads.load(Ordering::Relaxed) {
+            tokio::spawn(task);
+        }
     }
 
     fn takeover_permits(&self) -> &Semaphore {
