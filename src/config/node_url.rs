@@ -27,6 +27,12 @@ const SENTINEL_URL_SYNTAX: &str =
 const NOT_ENCODED_PROBLEM: &str = "special characters in the user or password must be percent-encoded: write # as %23, / as \
      %2F, ? as %3F and @ as %40";
 
+/// The error text for a connection string of .NET, such as `host:6379,password=a@b`. As a URL, it
+/// would have the end of the password as its host.
+const CONNECTION_STRING_PROBLEM: &str = "this looks like a connection string with a password option; put the password \
+     before the host, and write each @ in it as %40. If the password itself has such an option in \
+     it, write its , as %2C and its ; as %3B";
+
 /// The error text for several URLs in a string that should hold one, as when a program passes an
 /// environment variable without splitting it.
 const SEVERAL_URLS_PROBLEM: &str = "one string contains several URLs; in code or a file, pass a list (for example with \
@@ -95,6 +101,9 @@ impl NodeUrl {
             return Self::parse_socket(rest).map_err(|problem| url_error(&scheme, url, problem));
         }
         let before = rest.rsplit_once('@').map_or("", |(before, _)| before);
+        if has_password_option(before) {
+            return Err(url_error(&scheme, url, CONNECTION_STRING_PROBLEM));
+        }
         if before.contains(['/', '?', '#']) {
             return Err(url_error(&scheme, url, NOT_ENCODED_PROBLEM));
         }
@@ -260,6 +269,13 @@ fn escape(text: &str, reserved: &str) -> String {
         }
     }
     escaped
+}
+
+/// Whether `text` has `,password=` or `;password=`. .NET ignores case, and spaces around the name.
+fn has_password_option(text: &str) -> bool {
+    let options = text.split([',', ';']).skip(1);
+    let mut pairs = options.filter_map(|option| option.split_once('='));
+    pairs.any(|(name, _)| name.trim().eq_ignore_ascii_case("password"))
 }
 
 /// Splits a URL into its scheme and the text after `://`. A socket's URL may omit the two slashes,

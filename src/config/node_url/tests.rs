@@ -141,6 +141,31 @@ fn no_error_shows_a_password() {
     }
 }
 
+/// The text after the `@` would otherwise become the host, which messages show.
+#[test]
+fn a_connection_string_with_an_at_sign_in_its_password_is_refused_and_not_shown() {
+    for url in [
+        "redis://host:6379,password=hun@ter2",
+        "rediss://host:6380,ssl=True, Password = hun@ter2",
+        "redis://host;password=hun@ter2:1/2",
+        "redis://host:6379,password=h@u/n@ter2",
+        "redis+sentinel://host:26379,password=hun@ter2/service",
+    ] {
+        let error = NodeUrl::parse(1, url).unwrap_err();
+        let text = format!("{error} {error:?}");
+        assert!(text.contains("connection string"), "{text}");
+        assert!(!text.contains("hun") && !text.contains("ter2"), "{text}");
+    }
+    for (written, password) in [
+        ("a%2Cpassword=b", "a,password=b"),
+        ("a%3Bpassword=b", "a;password=b"),
+        ("password=a,b", "password=a,b"),
+    ] {
+        let node = NodeUrl::parse(1, &format!("redis://:{written}@host")).unwrap();
+        assert_eq!(node.credentials.password.unwrap().reveal(), password);
+    }
+}
+
 /// The bug: digits before a `#`, `/` or `?` were parsed as a port. The start of the password thus
 /// became an address, which the error printed.
 #[test]
