@@ -15,9 +15,9 @@ for i, key in ipairs(KEYS) do
   if type(token) == 'table' and not string.find(token.err, 'WRONGTYPE', 1, true) then
     return token
   end
-  -- The value is followed by 32 digits. The 13th digit distinguishes a user-supplied value from an
-  -- owner label, and the first 12 are the timestamp.
-  local is_of_value = type(token) == 'string' and string.sub(token, 1, -33) == ARGV[2 + i] and string.sub(token, -20, -20) == '8'
+  -- The value is followed by the 32 digits of a UUID. The first 12 are a plausible timestamp, the
+  -- 13th distinguishes a user-supplied value from an owner label, and the 17th is the variant.
+  local is_of_value = type(token) == 'string' and string.sub(token, 1, -33) == ARGV[2 + i] and string.find(token, '^:0[0-6]..........8...[89ab]', -33)
     and (tonumber('0x' .. string.sub(token, -32, -21)) or 0) >= earliest
   answers[i] = ''
   if is_of_value and ttl == 0 then
