@@ -311,12 +311,19 @@ pub(crate) fn malformed_reply_error(what: &'static str) -> RedisError {
 
 /// Returns the error for a reply whose shape does not match its command.
 #[cold]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the commands have no replies of other types"
+)]
 pub(crate) fn mismatched_reply_error(reply: &Value) -> RedisError {
-    // Only a login rejects an error, whose text could repeat the password.
-    let quoted = if let Value::ServerError(error) = reply {
-        error.code().to_owned()
-    } else {
-        format!("{reply:?}")
+    // Only a login rejects an error, whose text could repeat the password. A string or a list could
+    // be application data.
+    let quoted = match reply {
+        Value::ServerError(error) => error.code().to_owned(),
+        Value::Nil | Value::Okay => format!("{reply:?}"),
+        Value::Int(_) => "a number".to_owned(),
+        Value::Array(_) | Value::Map(_) | Value::Set(_) => "a list".to_owned(),
+        _ => "a string".to_owned(),
     };
     RedisError::from((
         ErrorKind::Parse,

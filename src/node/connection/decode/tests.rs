@@ -99,3 +99,13 @@ fn a_mismatched_error_is_quoted_only_by_its_code() {
     let text = mismatched_reply_error(&reply).to_string();
     assert!(text.ends_with("NOPERM"), "{text}");
 }
+
+/// A reply that belongs to another command may be an application's value.
+#[test]
+fn a_mismatched_reply_is_not_quoted() {
+    let secret = Value::BulkString(b"secret".to_vec());
+    for reply in [secret.clone(), Value::Array(vec![secret])] {
+        let error = mismatched_reply_error(&reply).to_string();
+        assert!(!error.contains("secret"), "{error}");
+    }
+}
