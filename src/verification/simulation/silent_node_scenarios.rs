@@ -1,7 +1,8 @@
 //! Scenarios in which connections stay open, but replies are slow or never arrive.
 
+use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::{join, join_all};
 use tokio::time::sleep;
@@ -9,6 +10,7 @@ use tokio::time::sleep;
 use super::fleet_scenarios::{Fleet, NODES};
 use super::locks::LockKind;
 use super::open_load::{Call, SECOND, Service, count_lost};
+use crate::TickOutcome;
 use crate::error::ExtendError;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -219,4 +221,21 @@ async fn an_attempt_that_was_never_written_needs_no_release() {
     for node in client.redlock.stats().nodes {
         assert_eq!(node.releases_pending, 1);
     }
+}
+
+/// After winning a claim, a replica waits for all nodes to rule out an earlier one. That wait for a
+/// hung node is longer than this job's lateness.
+#[tokio::test(start_paused = true)]
+async fn a_tick_that_was_claimed_in_time_runs_beside_a_hung_node() {
+    let fleet = Fleet::new();
+    let redlock = fleet.connect(0).await;
+    redlock.ready(SECOND * 60).await.unwrap();
+    sleep(SECOND).await;
+    let job = redlock.periodic_job("report").unwrap();
+    let job = job.max_lateness(MILLISECOND * 100);
+    fleet.network.servers()[2].set_paused(true);
+    let now_ms = redlock.coordinator.nodes.env.wall_micros() / 1000;
+    let tick = UNIX_EPOCH + Duration::from_millis(now_ms);
+    let run = job.run_once(tick, async |_, _| Ok::<_, Infallible>(()));
+    assert_eq!(run.await, Ok(TickOutcome::Ran(())));
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use redlock_console::output::{setting, short};
 use redlock_console::{Audience, CommandTarget, Exit, Failure, clock};
 use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
@@ -49,8 +50,9 @@ impl SkipContext {
         let Some(hold) = self.hold_at_least.filter(|hold| wait < *hold) else {
             return Ok(());
         };
-        for key in keys {
-            let left = client.redlock.finished_work_left(key, hold).await?;
+        let redlock = &client.redlock;
+        let reads = keys.iter().map(|key| redlock.finished_work_left(key, hold));
+        for (key, left) in keys.iter().zip(try_join_all(reads).await?) {
             if left.is_some_and(|left| wait < left + clock::since(self.began)) {
                 // Always reported, because an operator may have broken the lock to get this run.
                 return Err(Failure::Held {
