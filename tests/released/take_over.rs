@@ -12,6 +12,8 @@ use redlock_quorum::testing::{LocalCluster, Reply};
 use redlock_quorum::{LeaderState, LockError, LockState, Redlock};
 
 const NODES: usize = 5;
+/// The owner label of `leave.rs`.
+const OWNER: &str = "the one before";
 /// On a busy machine, a waiter writes its keys late.
 const POLLS_MAX: usize = 30;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,8 +27,9 @@ async fn main() -> Result<()> {
             "arguments: the clients of the first release, the last release and today".into(),
         );
     };
-    take_over(first).await?;
-    take_over(last).await?;
+    // The tokens of the first release have no timestamp, which tells ours from application data.
+    take_over(first, "another program").await?;
+    take_over(last, OWNER).await?;
     println!(
         "released: the locks, tokens and records of the first and the last release are understood"
     );
@@ -75,12 +78,12 @@ impl Drop for Client {
     }
 }
 
-async fn take_over(program: &str) -> Result<()> {
+async fn take_over(program: &str, shown_owner: &str) -> Result<()> {
     let cluster = LocalCluster::start(NODES)?;
     let mut earlier = Client::start(program, &cluster)?;
     earlier.kill();
     let redlock = Redlock::connect(cluster.urls()).await?;
-    recognize_locks(&redlock).await?;
+    recognize_locks(&redlock, shown_owner).await?;
     let token = redlock.mutex("left")?.lock().await?.fencing_token();
     if token.get() <= earlier.fencing_token {
         return Err(format!(
@@ -101,7 +104,7 @@ async fn take_over(program: &str) -> Result<()> {
     Ok(())
 }
 
-async fn recognize_locks(redlock: &Redlock) -> Result<()> {
+async fn recognize_locks(redlock: &Redlock, shown_owner: &str) -> Result<()> {
     let mutex = redlock.inspect("left").await?.state();
     let index = redlock.inspect("left index").await?.state();
     let slots = redlock.inspect_semaphore("left exports", 2).await?;
@@ -111,7 +114,8 @@ async fn recognize_locks(redlock: &Redlock) -> Result<()> {
     let leader = redlock.election("left scheduler")?.leader().await;
     let taken = redlock.mutex("left")?.try_lock().await;
     let are_known = [
-        matches!(mutex, LockState::Held(holder) if holder.owner() == "the one before"),
+        matches!(mutex, LockState::Held(holder) if holder.owner() == shown_owner
+            && holder.token().is_some_and(|token| token.starts_with(OWNER))),
         matches!(index, LockState::HeldByReaders(readers) if readers.len() == 1),
         permits.count() == 2,
         matches!(leader, LeaderState::Leads(leader) if leader.value() == "10.0.0.7:80"),
