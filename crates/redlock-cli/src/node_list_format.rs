@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redlock_console::output::{Table, Tone, known, plain, short};
-use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeResult, NodeStatus};
-
-use crate::node_lists::{Configuration, NodeList};
+use redlock_quorum::{ChangeProgress, ListInUse, Membership, NodeFailure, NodeResult, NodeStatus};
 
 /// The label for a node that is not in our node list. Its id follows.
 const UNKNOWN_NODE: &str = "a node that is not in your list, id";
@@ -19,7 +17,7 @@ pub(crate) fn node_list_table(nodes: &[NodeStatus]) -> Table {
             let (state, tone) = list_state_label(list);
             table.row(vec![
                 plain(&node.name()),
-                plain(&format_node_list(&list.list, nodes)),
+                plain(&format_node_list(list.membership(), nodes)),
                 plain(&format_time_ago(list.begun)),
                 plain(&format_time_ago(list.announced)),
                 (state.to_owned(), tone),
@@ -94,9 +92,7 @@ impl PossiblyMovedNodes {
     pub(crate) fn detect(nodes: &[NodeStatus]) -> Option<Self> {
         let lists = nodes.iter().flat_map(NodeStatus::lists);
         let done = lists.filter(|list| list.progress == Some(ChangeProgress::Done));
-        let moves = done.filter(|change| {
-            Configuration::parse(&change.list).is_some_and(|change| change.removes_a_node())
-        });
+        let moves = done.filter(|change| change.membership().removes_a_node());
         let ago = moves.map(|change| change.announced).min()?;
         let unmet = nodes.iter().filter(|node| node.id().is_none());
         let nodes: Vec<_> = unmet.map(|node| node.name().to_owned()).collect();
@@ -171,7 +167,7 @@ impl OtherListClients {
     }
 }
 
-pub(crate) fn format_node_list(list: &str, nodes: &[NodeStatus]) -> String {
+pub(crate) fn format_node_list(list: &Membership, nodes: &[NodeStatus]) -> String {
     format_list_with_names(list, |id| {
         nodes
             .iter()
@@ -184,24 +180,19 @@ pub(crate) fn format_node_list(list: &str, nodes: &[NodeStatus]) -> String {
 /// names for the nodes that we know. The two sides of a change, `2 of ... > 2 of ...`, are joined
 /// by `then`.
 pub(crate) fn format_list_with_names<'a>(
-    list: &str,
+    list: &Membership,
     name: impl Fn(&str) -> Option<&'a str>,
 ) -> String {
-    let Some(Configuration { nodes, next }) = Configuration::parse(list) else {
-        return list.to_owned();
-    };
-    let side = |side: &NodeList<'_>| {
-        let names = side.ids.iter().map(|id| match id {
+    let sides = list.voter_sets().map(|side| {
+        let names = side.ids().map(|id| match id {
             Some(id) => name(id).map_or_else(|| format!("{UNKNOWN_NODE} {id}"), str::to_owned),
             None => "an unidentified node".to_owned(),
         });
         let names: Vec<_> = names.collect();
-        format!("{} of {}: {}", side.quorum, names.len(), names.join(", "))
-    };
-    match next {
-        Some(next) => format!("{}, then {}", side(&nodes), side(&next)),
-        None => side(&nodes),
-    }
+        let quorum = side.quorum_size();
+        format!("{quorum} of {}: {}", names.len(), names.join(", "))
+    });
+    sides.collect::<Vec<_>>().join(", then ")
 }
 
 #[cfg(test)]

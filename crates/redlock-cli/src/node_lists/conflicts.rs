@@ -3,17 +3,19 @@
 
 use std::collections::HashSet;
 
-use redlock_quorum::{ListInUse, NodeFailure, NodeStatus, OtherClients, QuarantineCause, Settings};
+use redlock_quorum::{
+    ListInUse, Membership, NodeFailure, NodeStatus, QuarantineCause, Settings, VoterSet,
+};
 
+use super::our_list;
 use super::outdated::OutdatedClients;
-use super::{Configuration, NodeList};
+use crate::node_list_format::format_node_list;
 use crate::remedies::MOVED_LOCKS_WARNING;
 
 /// A conflicting node list: other clients use it, and their locks may not exclude ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConflictingList {
-    /// The list in the notation of [`ListInUse`], such as `2 of ID ID ID`.
-    pub(crate) list: String,
+    pub(crate) list: Membership,
     /// The names of our nodes whose records contain the list.
     pub(crate) nodes: Vec<String>,
     /// Whether this list has been in use for longer than ours.
@@ -68,12 +70,18 @@ pub(crate) fn lists_conflicting_after_forget(
     nodes: &[NodeStatus],
     settings: &Settings,
 ) -> Vec<ConflictingList> {
-    let ours = NodeList::of(settings.quorum(), nodes);
+    let ours = our_list(nodes, settings);
     collect_lists(nodes, settings, |list| {
-        let theirs = Configuration::parse(&list.list);
-        let may_be_ours = theirs.is_some_and(|theirs| theirs.nodes.may_equal(&ours));
+        let may_be_ours = list.membership().present().may_have_same_nodes(&ours);
         is_conflicting(list) || list.is_shut_out && !may_be_ours
     })
+}
+
+/// Returns the longer list because of which the nodes refuse ours, with our names of the nodes.
+pub(crate) fn excluding_list(nodes: &[NodeStatus]) -> Option<String> {
+    let mut lists = nodes.iter().flat_map(NodeStatus::lists);
+    let whole = lists.find(|list| list.keeps_ours_out)?;
+    Some(format_node_list(whole.membership(), nodes))
 }
 
 fn is_conflicting(list: &ListInUse) -> bool {
@@ -89,20 +97,23 @@ fn collect_lists(
     let is_ours_outdated = nodes.iter().any(|node| {
         let mut ours = node.lists().iter().filter(|list| list.is_ours);
         node.failure() == Some(&NodeFailure::NodesGivenUp)
-            || ours.any(|list| outdated.contains(&list.list))
+            || ours.any(|list| outdated.contains(list))
     });
     let mut found: Vec<ConflictingList> = Vec::new();
     for node in nodes {
         let lists = node.lists().iter();
         for list in lists.filter(|list| list.progress.is_none() && conflicts(list)) {
             let name = node.name().to_owned();
-            match found.iter_mut().find(|other| other.list == list.list) {
+            match found
+                .iter_mut()
+                .find(|other| other.list == *list.membership())
+            {
                 Some(other) => other.nodes.push(name),
                 None => found.push(ConflictingList {
-                    list: list.list.clone(),
+                    list: list.membership().clone(),
                     nodes: vec![name],
                     was_first: is_older_than_our_list(list, node),
-                    is_outdated: outdated.contains(&list.list),
+                    is_outdated: outdated.contains(list),
                     is_ours_outdated,
                     keeps_ours_out: list.keeps_ours_out,
                 }),
@@ -121,9 +132,9 @@ fn is_older_than_our_list(list: &ListInUse, node: &NodeStatus) -> bool {
 /// Returns the nodes that make `redlock run` refuse to start. Other clients were using these nodes
 /// first, and have a different node list or quorum. Their locks may therefore not exclude ours.
 pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
-    let differ = |node: &&NodeStatus| match node.other_clients() {
-        OtherClients::Different(theirs) => !is_list_harmless(theirs, nodes, settings),
-        OtherClients::Unknown | OtherClients::Same | _ => false,
+    let differ = |node: &&NodeStatus| {
+        let theirs = node.different_membership();
+        theirs.is_some_and(|theirs| !is_list_harmless(theirs, nodes, settings))
     };
     nodes
         .iter()
@@ -138,13 +149,14 @@ pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Ve
 /// A node that was wiped or replaced gets a new id, so our own earlier node list looks like a
 /// foreign one. The node's vote does not count during its quarantine, so each of our quorums still
 /// shares a node with each of theirs.
-fn is_list_harmless(theirs: &str, nodes: &[NodeStatus], settings: &Settings) -> bool {
+fn is_list_harmless(theirs: &Membership, nodes: &[NodeStatus], settings: &Settings) -> bool {
     let voting: HashSet<&str> = nodes
         .iter()
         .filter(|node| !is_in_quarantine(node))
         .filter_map(NodeStatus::id)
         .collect();
-    nodes.iter().any(is_in_quarantine) && quorums_intersect(settings.quorum(), &voting, theirs)
+    let ours = VoterSet::new(settings.quorum(), voting.into_iter().map(Some));
+    nodes.iter().any(is_in_quarantine) && theirs.always_meets(&ours)
 }
 
 fn is_in_quarantine(node: &NodeStatus) -> bool {
@@ -166,16 +178,3 @@ pub(crate) fn is_state_loss(failure: &NodeFailure) -> bool {
         NodeFailure::Quarantined { cause, .. } if *cause != QuarantineCause::Replaced
     )
 }
-
-/// Whether every quorum of our `voting` nodes intersects every quorum of `theirs`, which is given
-/// as `2 of ID ID ID`.
-fn quorums_intersect(quorum: usize, voting: &HashSet<&str>, theirs: &str) -> bool {
-    let Some(Configuration { nodes, next: None }) = Configuration::parse(theirs) else {
-        return false;
-    };
-    let only_ours = voting.iter().filter(|id| !nodes.contains(id));
-    quorum.saturating_add(nodes.quorum) > nodes.ids.len() + only_ours.count()
-}
-
-#[cfg(test)]
-mod tests;

@@ -9,6 +9,7 @@
 //! | restart guard | `quarantine.rs`, `intervals.rs` |
 //! | clock guard | `clock_guard.rs`, `clock_history.rs`, `clock_jumps.rs`, `clock_offsets.rs` |
 //! | memberships | `membership/`, `own_membership.rs`, `other_clients.rs`, `active_quorums.rs` |
+//! | diagnoses of memberships, for operators | `diagnosis/` |
 //! | load-balancer probe | `probe.rs` |
 //! | name check | `host_name.rs` |
 
@@ -17,6 +18,7 @@ mod clock_guard;
 pub(crate) mod clock_history;
 pub(crate) mod clock_jumps;
 pub(crate) mod clock_offsets;
+pub(crate) mod diagnosis;
 pub(crate) mod events;
 #[cfg(test)]
 pub(crate) mod fixtures;

@@ -144,7 +144,6 @@ impl Membership {
         let Some(next) = &change.next else {
             return false;
         };
-        let goal = self.next.as_ref().unwrap_or(&self.present);
-        !goal.reliably_intersects(next, &change.present)
+        !self.goal().reliably_intersects(next, &change.present)
     }
 }

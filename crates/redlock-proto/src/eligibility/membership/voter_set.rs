@@ -13,7 +13,7 @@ const CHANGE_SEPARATOR: &str = " > ";
 /// A voter set: the nodes that a client uses together, identified by their ids, and its quorum
 /// size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct VoterSet {
+pub struct VoterSet {
     /// The number of nodes that have to agree.
     pub(crate) quorum_size: usize,
     /// The sorted ids of the nodes that the client has seen. They are reference-counted, because
@@ -48,7 +48,18 @@ impl Membership {
         self.present.quorum_size == 0
     }
 
-    pub(crate) fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
+    /// The current voter set.
+    pub fn present(&self) -> &VoterSet {
+        &self.present
+    }
+
+    /// The next voter set of a change, or else the only one.
+    pub(crate) fn goal(&self) -> &VoterSet {
+        self.next.as_ref().unwrap_or(&self.present)
+    }
+
+    /// The current voter set, followed by the next one if there is one.
+    pub fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
         iter::once(&self.present).chain(&self.next)
     }
 
@@ -121,6 +132,24 @@ impl From<VoterSet> for Membership {
 }
 
 impl VoterSet {
+    /// Creates a voter set from the id of each node, which is `None` for an unseen node.
+    pub fn new<'a>(quorum_size: usize, ids: impl IntoIterator<Item = Option<&'a str>>) -> Self {
+        let mut members = Vec::new();
+        let mut unseen = 0;
+        for id in ids {
+            match id {
+                Some(id) => members.push(id.to_owned()),
+                None => unseen += 1,
+            }
+        }
+        members.sort_unstable();
+        Self {
+            quorum_size,
+            members: members.into(),
+            unseen,
+        }
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let (needed, ids) = text.split_once(" of ")?;
         let (unseen, members): (Vec<_>, Vec<_>) =
@@ -132,16 +161,26 @@ impl VoterSet {
         })
     }
 
+    pub fn quorum_size(&self) -> usize {
+        self.quorum_size
+    }
+
+    /// The id of each node. The unseen nodes come last, as `None`.
+    pub fn ids(&self) -> impl Iterator<Item = Option<&str>> {
+        let seen = self.members.iter().map(|id| Some(id.as_str()));
+        seen.chain(iter::repeat_n(None, self.unseen))
+    }
+
     /// The number of nodes in the voter set, including unseen nodes.
-    pub(crate) fn node_count(&self) -> usize {
+    pub fn node_count(&self) -> usize {
         self.members.len() + self.unseen
     }
 
-    pub(crate) fn contains(&self, id: &str) -> bool {
+    pub fn contains(&self, id: &str) -> bool {
         self.members.iter().any(|member| member == id)
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.unseen == 0
     }
 
@@ -165,11 +204,11 @@ impl VoterSet {
 
     /// Whether every quorum of our seen nodes shares a node with every possible quorum of `other`,
     /// including quorums that use its unseen nodes.
-    pub(super) fn intersects_with_any_unseen(&self, other: &Self) -> bool {
+    pub(crate) fn intersects_with_any_unseen(&self, other: &Self) -> bool {
         self.min_shared_in_quorum(other) + other.quorum_size > other.node_count()
     }
 
-    pub(super) fn shared_node_count(&self, other: &Self) -> usize {
+    pub(crate) fn shared_node_count(&self, other: &Self) -> usize {
         self.members.iter().filter(|id| other.contains(id)).count()
     }
 
@@ -179,8 +218,9 @@ impl VoterSet {
             .saturating_sub(self.members.len() - self.shared_node_count(other))
     }
 
-    /// Whether the two voter sets could be the same set: every difference can be explained by nodes
-    /// that one client has not seen yet.
+    /// Whether the two voter sets could be the same set: they have the same quorum size, and every
+    /// difference can be explained by nodes that one of the two clients has not seen yet. Votes depend
+    /// on this. Diagnoses use the wider [`may_have_same_nodes`](Self::may_have_same_nodes).
     pub(super) fn may_equal(&self, other: &Self) -> bool {
         self == other
             || !self.is_complete() && self.is_same_size_subset_of(other)
@@ -212,8 +252,7 @@ impl fmt::Display for Membership {
 impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of", self.quorum_size)?;
-        let unseen = iter::repeat_n(UNSEEN_PLACEHOLDER, self.unseen);
-        let ids = self.members.iter().map(String::as_str);
-        ids.chain(unseen).try_for_each(|id| write!(f, " {id}"))
+        let mut ids = self.ids().map(|id| id.unwrap_or(UNSEEN_PLACEHOLDER));
+        ids.try_for_each(|id| write!(f, " {id}"))
     }
 }

@@ -7,8 +7,10 @@ use redlock_console::Failure;
 use redlock_quorum::{NodeFailure, NodeStatus, OtherClients, Redlock};
 use tokio::time::{sleep, timeout};
 
-use crate::node_list_format::{OtherListClients, format_node_list};
-use crate::node_lists::conflicts::{active_conflicting_lists, conflicting_nodes, is_in_dispute};
+use crate::node_list_format::OtherListClients;
+use crate::node_lists::conflicts::{
+    active_conflicting_lists, conflicting_nodes, excluding_list, is_in_dispute,
+};
 use crate::node_report::form_quorum;
 use crate::subcommands::run::options::Client;
 
@@ -72,12 +74,8 @@ pub(crate) async fn check_no_conflict(client: &Client) -> Result<(), Failure> {
 ///
 /// [`Failure::NodesLeftOut`] if our nodes do not vote because our list is such a subset.
 pub(crate) fn check_not_subset(redlock: &Redlock) -> Result<(), Failure> {
-    let nodes = redlock.nodes();
-    let mut lists = nodes.iter().flat_map(NodeStatus::lists);
-    match lists.find(|list| list.keeps_ours_out) {
-        Some(whole) => Err(Failure::NodesLeftOut {
-            list: format_node_list(&whole.list, &nodes),
-        }),
+    match excluding_list(&redlock.nodes()) {
+        Some(list) => Err(Failure::NodesLeftOut { list }),
         None => Ok(()),
     }
 }

@@ -2,31 +2,41 @@ use super::*;
 
 const REPLACEMENT: &str = "2 of a b c > 2 of a b d";
 
-/// A configuration that `a` has seen once, `minutes` ago.
-fn seen(text: &str, minutes: u64) -> Entry<'_> {
-    let configuration = Configuration::parse(text).unwrap();
-    Entry {
-        node: "a",
-        text,
-        progress: configuration.next.as_ref().map(|_| ChangeProgress::Begun),
-        configuration,
-        is_shut_out: false,
-        may_hold_locks: minutes == 0,
+/// A configuration that a node has seen once, `minutes` ago.
+fn seen(text: &str, minutes: u64) -> ListInUse {
+    let membership = Membership::parse(text).unwrap();
+    ListInUse {
+        list: text.to_owned(),
+        is_ours: false,
         begun: Duration::from_secs(minutes * 60),
         announced: Duration::from_secs(minutes * 60),
+        may_hold_locks: minutes == 0,
+        misses_ours: false,
+        is_shut_out: false,
+        keeps_ours_out: false,
+        hinders_ours: false,
+        progress: membership.next.as_ref().map(|_| ChangeProgress::Begun),
+        membership,
     }
 }
 
-fn done(text: &str, minutes: u64) -> Entry<'_> {
-    Entry {
+fn done(text: &str, minutes: u64) -> ListInUse {
+    ListInUse {
         progress: Some(ChangeProgress::Done),
         ..seen(text, minutes)
     }
 }
 
-fn outdated<'a>(records: &'a [Vec<Entry<'a>>]) -> Vec<&'a str> {
-    let entries = History::of(records).unwrap().outdated();
-    entries.iter().map(|entry| entry.text).collect()
+/// Gives each record the id `a`.
+fn on_a(records: &[Vec<ListInUse>]) -> Vec<RecordedLists<'_>> {
+    let nodes = records.iter().map(|lists| RecordedLists { id: "a", lists });
+    nodes.collect()
+}
+
+fn outdated(records: &[Vec<ListInUse>]) -> Vec<String> {
+    let nodes = on_a(records);
+    let lists = ChangeHistory::of(&nodes).unwrap().outdated();
+    lists.iter().map(|list| list.list.clone()).collect()
 }
 
 #[test]
@@ -55,7 +65,11 @@ fn the_current_list_its_changes_and_unrelated_lists_are_not_outdated() {
     ] {
         let records = [vec![done(REPLACEMENT, 2000), seen(text, 1)]];
         assert!(outdated(&records).is_empty(), "{text}");
-        assert!(!History::of(&records).unwrap().are_later_changes_repeats());
+        assert!(
+            !ChangeHistory::of(&on_a(&records))
+                .unwrap()
+                .are_later_changes_repeats()
+        );
     }
 }
 
@@ -70,7 +84,11 @@ fn a_repeated_change_is_outdated_even_if_it_has_erased_its_successor_on_some_nod
     ] {
         let records = [vec![done(repeat, 5)], vec![done(successor, 2000)]];
         assert_eq!(outdated(&records), [repeat]);
-        assert!(History::of(&records).unwrap().are_later_changes_repeats());
+        assert!(
+            ChangeHistory::of(&on_a(&records))
+                .unwrap()
+                .are_later_changes_repeats()
+        );
     }
 }
 
@@ -81,7 +99,7 @@ fn a_change_that_its_old_nodes_have_forgotten_makes_nothing_outdated() {
         vec![seen("1 of a", 0), seen(change, 0)],
         vec![done(change, 60)],
     ];
-    assert!(History::of(&records).is_none());
+    assert!(ChangeHistory::of(&on_a(&records)).is_none());
 }
 
 #[test]
