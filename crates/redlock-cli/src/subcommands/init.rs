@@ -13,6 +13,7 @@ use redlock_quorum::{
 use serde_json::{Value, json};
 
 use crate::confirm::{self, Change, ChangeArgs, Client, NodeOutcome, Outcome};
+use crate::node_lists::conflicts::excluding_list;
 
 const ABOUT: &str = "\
 Declare nodes as new, so that they can grant locks immediately
@@ -27,7 +28,8 @@ file and the environment.
 
 A node stays declared across restarts only if it is durable (`appendonly yes` and `appendfsync \
 always`) and has no replicas. The command does not end a quarantine that has another cause, such \
-as a failover or evicted keys; the output then gives that cause.";
+as a failover or evicted keys; the output then gives that cause. The output also warns if the \
+nodes refuse this node list, because clients have used a longer one; in JSON, `longer_list` names it.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -81,15 +83,28 @@ impl Change for DeclareNew {
 
     async fn apply(&self, client: &Client, _: Vec<NodeStatus>) -> Result<Outcome, Failure> {
         let settings = &client.settings;
-        let nodes =
-            with_current_status(client.redlock.dangerous_declare_new().await, settings).await;
+        let declared = client.redlock.dangerous_declare_new().await;
+        let statuses = current_statuses(settings).await;
+        let declared = declared.into_iter().zip(&statuses);
+        let nodes: Vec<_> = declared
+            .map(|(declared, status)| NodeDeclaration {
+                declared,
+                failure: status.failure().cloned(),
+            })
+            .collect();
         let votes = nodes.iter().filter(|node| node.failure.is_none()).count();
         let needed = settings.quorum();
         let all = settings.nodes();
+        let mut conclusion = format!("{votes} of {all} nodes vote, and the quorum is {needed}");
+        // This changes no exit code, because a script may declare the nodes of a list one by one.
+        let longer_list = excluding_list(&statuses);
+        if let Some(list) = &longer_list {
+            conclusion += &format!("\n{}", describe_refusal(list));
+        }
         Ok(Outcome {
             nodes: nodes.iter().map(node_outcome).collect(),
-            conclusion: format!("{votes} of {all} nodes vote, and the quorum is {needed}"),
-            json: as_json(&nodes, settings, votes),
+            conclusion,
+            json: as_json(&nodes, settings, votes, longer_list.as_deref()),
             exit: match nodes.iter().all(NodeDeclaration::is_declared) {
                 _ if votes < needed => Exit::NO_QUORUM,
                 // All nodes vote, so it does not matter whether they accepted the declaration.
@@ -114,20 +129,22 @@ impl NodeDeclaration {
     }
 }
 
-/// Pairs each node's declaration result with its current status. The status comes from a new
-/// client, because an existing client notices that a node was declared new only on reconnecting.
-async fn with_current_status(
-    declared: Vec<NodeResult<Declared>>,
-    settings: &Settings,
-) -> Vec<NodeDeclaration> {
+/// Returns the nodes' status from a new client, because an existing client notices that a node was
+/// declared new only on reconnecting.
+async fn current_statuses(settings: &Settings) -> Vec<NodeStatus> {
     let newcomer: Redlock = settings.clone().connect().await;
     newcomer.survey().await;
-    let after = newcomer.nodes();
-    let node = |(declared, status): (NodeResult<Declared>, &NodeStatus)| NodeDeclaration {
-        declared,
-        failure: status.failure().cloned(),
-    };
-    declared.into_iter().zip(&after).map(node).collect()
+    newcomer.nodes()
+}
+
+/// Warns that clients with only these nodes get no locks.
+fn describe_refusal(longer_list: &str) -> String {
+    let text = format!(
+        "a client that lists only these nodes is refused, because other clients use more nodes \
+         ({longer_list}). {}",
+        NodeFailure::NodesLeftOut.advice()
+    );
+    Medium::of_stdout().paragraph("warning", Tone::Doubtful, &text)
 }
 
 /// Returns the text shown before the prompt: the state of each node, and warnings.
@@ -246,7 +263,12 @@ fn node_outcome(node: &NodeDeclaration) -> NodeOutcome {
     }
 }
 
-fn as_json(nodes: &[NodeDeclaration], settings: &Settings, votes: usize) -> Value {
+fn as_json(
+    nodes: &[NodeDeclaration],
+    settings: &Settings,
+    votes: usize,
+    longer_list: Option<&str>,
+) -> Value {
     let node = |node: &NodeDeclaration| {
         let declared = match node.declared.result() {
             Ok(Declared::Now) => "now",
@@ -269,5 +291,6 @@ fn as_json(nodes: &[NodeDeclaration], settings: &Settings, votes: usize) -> Valu
     json!({
         "nodes": nodes.iter().map(node).collect::<Vec<_>>(),
         "quorum": { "nodes": settings.nodes(), "needed": settings.quorum(), "voting": votes },
+        "longer_list": longer_list,
     })
 }

@@ -128,3 +128,14 @@ fn only_the_nodes_of_the_command_line_are_declared_new_beside_next_nodes() {
     let old = format!("run --no-wait {} k -- true", scene.nodes(&[0]));
     scene.run(&old).tells(69, "…in quarantine…");
 }
+
+#[test]
+fn init_warns_of_a_node_list_that_the_nodes_refuse() {
+    let scene = Scene::new(3);
+    scene.run("run k -- true").quietly(0);
+    scene.json("init --yes", 0, &json!({ "longer_list": null }));
+    let part = format!("init --yes {}", scene.nodes(&[0]));
+    let warning = "…\nwarning: …is refused…(2 of 3: …copy both `nodes`…redlock nodes forget…";
+    scene.run(&part).prints(0, warning);
+    scene.json(&part, 0, &json!({ "longer_list": "2 of 3: …" }));
+}
