@@ -310,14 +310,14 @@ impl Operator {
                     .await;
             }
         }
-        if let Some(mistake) = &world.node_lists.misconfigured_client {
-            mistake
-                .run(&world, self.clients.len(), &mut self.random)
-                .await;
-        }
-        world
-            .membership_stable_since
-            .set(Some(world.network.time().now()));
+        let stable_since = match &world.node_lists.misconfigured_client {
+            Some(mistake) => {
+                let machine = self.clients.len();
+                mistake.run(&world, machine, &mut self.random).await
+            }
+            None => world.network.time().now(),
+        };
+        world.membership_stable_since.set(Some(stable_since));
     }
 
     /// Kills the nodes that are to be replaced. First waits until every node record has the ids of
