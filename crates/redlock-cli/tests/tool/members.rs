@@ -137,9 +137,13 @@ fn outdated_clients_are_named_and_the_current_list_is_not_blamed() {
     // The check with both lists begins no change, although their ids are new.
     scene.run(&format!("members {both}")).prints(1, named);
     stage(&scene, &new, 0, "steady");
+    // The client must meet the new id first. With only the two old ids, its lists would be those of
+    // the finished change, whose state the complete lists would then inherit.
+    scene.cluster.pause(2).unwrap();
     scene
-        .start(&format!("nodes wait {both}"))
-        .tells("changed to other nodes");
+        .run(&format!("run --no-wait {both} job -- true"))
+        .tells(69, "…changed to other nodes…");
+    scene.cluster.resume(2).unwrap();
     let remedy = "…Keep this host's settings…Stop or redeploy that client…";
     scene.run(&format!("members {new}")).prints(1, remedy);
     scene
