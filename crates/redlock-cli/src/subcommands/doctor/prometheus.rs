@@ -80,6 +80,11 @@ pub(super) fn as_gauges(
             "Number of problems that `redlock doctor` reports",
             problems,
         ),
+        (
+            "locking_untested",
+            "1 if this Redis user is not allowed to acquire locks on some node, otherwise 0",
+            usize::from(nodes.iter().any(SurveyedNode::refuses_writes_of_user)),
+        ),
     ] {
         write_gauge_header(&mut text, &format!("redlock_doctor_{name}"), help);
         let _ = writeln!(text, "redlock_doctor_{name} {value}");
