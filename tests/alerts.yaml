@@ -176,3 +176,106 @@ tests:
             exp_annotations: { summary: The periodic job gone has not succeeded on any replica for 26 hours }
           - exp_labels: { severity: warning, lock: report, job: shop, namespace: production }
             exp_annotations: { summary: The periodic job report has not succeeded on any replica for 26 hours }
+
+  - name: a lost lock with a kind
+    interval: 15s
+    input_series:
+      - { series: 'redlock_losses_total{kind="account", reason="denied", instance="web-1"}', values: 0 0 1 1 }
+    alert_rule_test:
+      - alertname: RedlockLeasesLost
+        eval_time: 30s
+        exp_alerts:
+          - exp_labels: { severity: warning, kind: account, reason: denied, instance: web-1 }
+            exp_annotations: { summary: Clients on web-1 lost account locks that they were holding }
+
+  - name: only the cron line of list has ever written its file, until doctor writes its own
+    interval: 1m
+    input_series:
+      - { series: 'node_textfile_mtime_seconds{file="redlock-jobs.prom"}', values: 0+60x20 }
+      - { series: redlock_doctor_quorum_met, values: _x10 1x10 }
+    alert_rule_test:
+      - alertname: RedlockDoctorSilent
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: redlock doctor has stopped reporting metrics }
+      - { alertname: RedlockDoctorSilent, eval_time: 11m, exp_alerts: [] }
+
+  - name: elections whose leader steps down for good, that never have one, whose replicas are gone, and that have one only in staging
+    interval: 1m
+    input_series:
+      - { series: 'redlock_leader{election="ends", instance="web-1"}', values: 1x4 0x70 }
+      - { series: 'redlock_leader{election="ends", instance="web-2"}', values: 0x75 }
+      - { series: 'redlock_leader{election="gone", instance="web-1"}', values: 1x4 stale }
+      - { series: 'redlock_leader{election="never", namespace="production"}', values: 0x9 1x65 }
+      - { series: 'redlock_leader{election="never", namespace="staging"}', values: 1x75 }
+    alert_rule_test:
+      - { alertname: RedlockNoLeader, eval_time: 2m, exp_alerts: [] }
+      - alertname: RedlockNoLeader
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { severity: warning, election: ends }
+            exp_annotations: { summary: The election ends has no leader }
+          - exp_labels: { severity: warning, election: gone }
+            exp_annotations: { summary: The election gone has no leader }
+          - exp_labels: { severity: warning, election: never, namespace: production }
+            exp_annotations: { summary: The election never has no leader }
+      - alertname: RedlockNoLeader
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: warning, election: ends }
+            exp_annotations: { summary: The election ends has no leader }
+
+  # The clock of a test starts at 1970, so each job has its last success after 200 minutes.
+  - name: a minutely and an hourly job that begin to fail, and one that misses all its ticks
+    interval: 1m
+    input_series:
+      - { series: 'redlock_job_ticks_total{lock="minutely", outcome="failed"}', values: 0x200 1+1x180 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="minutely"}', values: 0+60x200 12000x180 }
+      - { series: 'redlock_job_ticks_total{lock="hourly", outcome="lost", instance="web-1"}', values: 0x259 1x120 }
+      - { series: 'redlock_job_ticks_total{lock="hourly", outcome="failed", instance="web-2"}', values: 0x319 1x60 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="hourly"}', values: 0x199 12000x180 }
+      - { series: 'redlock_job_ticks_total{lock="cut off", outcome="missed"}', values: 0x200 1+1x30 31x150 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="cut off"}', values: 0+60x200 12000x30 13920+60x150 }
+    alert_rule_test:
+      - { alertname: RedlockPeriodicJobFailing, eval_time: 220m, exp_alerts: [] }
+      - alertname: RedlockPeriodicJobFailing
+        eval_time: 225m
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: minutely }
+            exp_annotations: { summary: The ticks of the periodic job minutely keep failing }
+          - exp_labels: { severity: warning, lock: cut off }
+            exp_annotations: { summary: The ticks of the periodic job cut off keep failing }
+      - alertname: RedlockPeriodicJobFailing
+        eval_time: 365m
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: minutely }
+            exp_annotations: { summary: The ticks of the periodic job minutely keep failing }
+          - exp_labels: { severity: warning, lock: hourly }
+            exp_annotations: { summary: The ticks of the periodic job hourly keep failing }
+
+  # The replicas are replaced after 200 and 205 minutes. No leader is scraped for two minutes each time. The deploy interrupts
+  # a run of several hours twice, and the first old replica misses a tick. Another job fails every other tick, and a third fails once.
+  - name: a healthy service during a rolling deploy
+    interval: 1m
+    input_series:
+      - { series: 'redlock_leader{election="outbox", instance="old-1"}', values: 1x199 stale }
+      - { series: 'redlock_leader{election="outbox", instance="old-2"}', values: 0x201 1x2 stale }
+      - { series: 'redlock_leader{election="outbox", instance="new-1"}', values: _x201 0x5 1x200 }
+      - { series: 'redlock_leader{election="outbox", instance="new-2"}', values: _x206 0x200 }
+      - { series: 'redlock_job_ticks_total{lock="long", outcome="interrupted", instance="old-1"}', values: 0x198 1 stale }
+      - { series: 'redlock_job_ticks_total{lock="long", outcome="missed", instance="old-1"}', values: 0x198 1 stale }
+      - { series: 'redlock_job_ticks_total{lock="long", outcome="interrupted", instance="old-2"}', values: 0x203 1 stale }
+      - { series: 'redlock_job_ticks_total{lock="long", outcome="skipped", instance="new-2"}', values: _x206 0+1x200 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="long", instance="old-1"}', values: 60x199 stale }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="long", instance="new-2"}', values: _x206 0x200 }
+      - { series: 'redlock_job_ticks_total{lock="flaky", outcome="failed", instance="old-2"}', values: 0+1x204 stale }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="flaky", instance="old-2"}', values: 0+60x204 stale }
+      - { series: 'redlock_job_ticks_total{lock="flaky", outcome="failed", instance="new-1"}', values: _x201 0+1x200 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="flaky", instance="new-1"}', values: _x201 0x5 12420+60x195 }
+      - { series: 'redlock_job_ticks_total{lock="once", outcome="failed", instance="new-1"}', values: _x201 0x9 1x190 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="once", instance="new-1"}', values: _x201 0x200 }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname=~"RedlockNoLeader|RedlockPeriodicJobFailing", alertstate="firing"}[400m])
+        eval_time: 400m
+        exp_samples: []
