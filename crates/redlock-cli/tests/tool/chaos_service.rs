@@ -192,6 +192,10 @@ fn only_set_overrides_the_ttl_and_max_wait_of_a_scenario_for_a_service() {
         reports(&ended, 2, &json!({ "settings": settings }));
         assert_like(&ended.stderr, notice);
     }
+    scene.write("slow.toml", "node_timeout = '2s'\n");
+    let ended = start(&scene, "--scenario service --config slow.toml -- true").finish();
+    let remedy = "…node_timeout…the ttl of 1s is the scenario's…`--set ttl=10s`…";
+    ended.tells(78, remedy);
 }
 
 #[test]
