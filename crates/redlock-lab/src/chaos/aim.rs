@@ -12,7 +12,8 @@ use redlock_testing::support::Random;
 use super::plan::{FAULTS_MAX, FaultOrigin};
 use super::run_log::{AppliedFault, RunLog};
 use super::scenario::{Aim, ClientFault, FaultKind, Scenario, Timing, Until, fault_phase_end};
-use super::service::locks::{ObservedHold, ObservedLocks};
+use super::service::hold::{Access, ObservedHold};
+use super::service::locks::ObservedLocks;
 use super::service::log::SETTLE_TIME;
 
 /// How long a fault waits for one of the locks that have had the least fault time, before it accepts
@@ -83,15 +84,24 @@ pub(crate) struct Aimer {
     lag: Duration,
     /// Since when the first due fault has been waiting for a holder.
     turn_began_at: u64,
-    /// The fault that is under way, and the length of the log's list of faults before it.
-    active: Option<(AimedFault, usize)>,
+    active: Option<ActiveFault>,
     /// When the active fault is to be healed, if that time has not come yet.
     heals_at: Option<u64>,
     /// For each fault of the scenario, the two positions of its latest repetition.
     positions: BTreeMap<Option<usize>, [f64; 2]>,
-    /// The nanoseconds that faults have spent on each lock. A count would favour a leader's lock,
-    /// which is never missed, and whose faults last longest.
-    time_spent: BTreeMap<String, u64>,
+    /// The nanoseconds that faults have spent on each lock in each mode, so that readers do not take
+    /// the faults from rare writers. A count would favour a leader's lock, which is never missed, and
+    /// whose faults last longest.
+    time_spent: BTreeMap<Access, u64>,
+}
+
+/// The aimed fault that is under way.
+#[derive(Debug)]
+struct ActiveFault {
+    fault: AimedFault,
+    target: Access,
+    /// The length of the log's list of faults before this fault.
+    first: usize,
 }
 
 impl Aimer {
@@ -184,23 +194,30 @@ impl Aimer {
         };
         let locks = &log.service.locks;
         let deadline = log.began_at + nanos(self.deadline(fault));
+        let known = locks.known_accesses(now);
+        let eligible = known.filter(|access| access.lock.contains(&fault.aim.lock));
+        let least_spent = eligible.map(|access| self.time_spent_on(access)).min();
         let target = locks
             .open_holds(now)
-            .filter(|hold| hold.lock.contains(&fault.aim.lock))
+            .filter(|hold| hold.name().contains(&fault.aim.lock))
             .filter(|hold| is_target(&fault.aim, hold, deadline))
             .filter(|hold| is_free(hold.instance, fault.fault))
-            .map(|hold| (self.moment_to_hit(fault, hold, locks, now), hold))
-            .min_by_key(|(moment, hold)| (*moment, self.time_spent_on(&hold.lock)));
+            .map(|hold| (self.moment_to_hit(fault, hold, locks, least_spent), hold))
+            .min_by_key(|(moment, hold)| (*moment, self.time_spent_on(&hold.access)));
         match target {
             Some((moment, _)) if moment > now => AimStep::WaitUntil(moment),
             Some((_, hold)) => {
                 let fault = fault.clone();
                 self.due.pop_front();
-                self.active = Some((fault.clone(), log.faults.len()));
+                self.active = Some(ActiveFault {
+                    fault: fault.clone(),
+                    target: hold.access.clone(),
+                    first: log.faults.len(),
+                });
                 AimStep::Apply {
                     fault,
                     instance: hold.instance,
-                    lock: hold.lock.clone(),
+                    lock: hold.name().to_owned(),
                 }
             }
             None => {
@@ -221,7 +238,7 @@ impl Aimer {
     /// Returns the index in the log of the fault that is to be healed now, if any.
     pub(crate) fn poll_healing(&mut self, log: &RunLog, now: u64) -> Option<usize> {
         self.heals_at = None;
-        let (fault, first) = self.active.as_ref()?;
+        let ActiveFault { fault, first, .. } = self.active.as_ref()?;
         let index = (*first..log.faults.len()).find(|at| log.faults[*at].origin == fault.origin)?;
         let applied = &log.faults[index];
         let Some(healed_at) = applied.healed_at else {
@@ -230,11 +247,11 @@ impl Aimer {
             self.heals_at = Some(due_at).filter(|at| *at > now);
             return (now >= due_at).then_some(index);
         };
-        let (fault, _) = self.active.take()?;
+        let ActiveFault { fault, target, .. } = self.active.take()?;
         let hits = log.all_hits_by(applied);
-        let held = hits.iter().map(|hit| &hit.hold.lock);
-        for lock in held.chain(&applied.aimed_at).collect::<BTreeSet<_>>() {
-            *self.time_spent.entry(lock.clone()).or_default() += healed_at - applied.at;
+        let held = hits.iter().map(|hit| &hit.hold.access);
+        for access in held.chain([&target]).collect::<BTreeSet<_>>() {
+            *self.time_spent.entry(access.clone()).or_default() += healed_at - applied.at;
         }
         let hit = log.hit_by(applied);
         if hit.is_some_and(|hit| fault.aim.until == Until::Elapsed || hit.was_taken_over()) {
@@ -277,21 +294,21 @@ impl Aimer {
         self.due.push_back(fault);
     }
 
-    /// Returns when `fault` would hit `hold`, if the hold lasts until then.
+    /// Returns when `fault` would hit `hold`, if the hold lasts until then. `least_spent` is the least
+    /// time that faults have spent on any of its possible targets.
     fn moment_to_hit(
         &self,
         fault: &AimedFault,
         hold: &ObservedHold,
         locks: &ObservedLocks,
-        now: u64,
+        least_spent: Option<u64>,
     ) -> u64 {
-        let length = locks.expected_length(&hold.lock).unwrap_or(UNKNOWN_LENGTH);
+        let length = locks
+            .expected_length(&hold.access)
+            .unwrap_or(UNKNOWN_LENGTH);
         let moment = hold.from + nanos(length.mul_f64(fault.position));
-        let spent = self.time_spent_on(&hold.lock);
-        let known = locks.known_locks(now);
-        let mut others = known.filter(|lock| lock.contains(&fault.aim.lock));
-        let is_least_hit = spent == 0 || others.all(|lock| self.time_spent_on(lock) >= spent);
-        if !is_least_hit {
+        let spent = self.time_spent_on(&hold.access);
+        if least_spent.is_some_and(|least| least < spent) {
             moment.max(self.turn_began_at + nanos(PATIENCE))
         } else if moment < self.turn_began_at {
             // The position has passed. Prefer the next hold, unless this one lasts, as a leader's does.
@@ -301,8 +318,8 @@ impl Aimer {
         }
     }
 
-    fn time_spent_on(&self, lock: &str) -> u64 {
-        self.time_spent.get(lock).copied().unwrap_or(0)
+    fn time_spent_on(&self, access: &Access) -> u64 {
+        self.time_spent.get(access).copied().unwrap_or(0)
     }
 }
 
@@ -331,7 +348,7 @@ pub(crate) fn skipped_hold<'a>(
     let holds = log.service.locks.holds().iter();
     holds
         .take_while(|hold| hold.from < end)
-        .filter(|hold| aim.until != Until::Elapsed && hold.lock.contains(&aim.lock))
+        .filter(|hold| aim.until != Until::Elapsed && hold.name().contains(&aim.lock))
         .find(|hold| hold.is_left || nanos(hold.ttl) > deadline - hold.from)
 }
 
@@ -347,7 +364,7 @@ fn healing_time(fault: &AimedFault, applied: &AppliedFault, log: &RunLog, deadli
         (Until::Elapsed, _) => applied.applied_at + nanos(fault.lasts),
         (Until::Taken, Some(next)) => next.from + nanos(fault.lasts),
         (Until::MidHold, Some(next)) => {
-            let length = log.service.locks.expected_length(&next.lock);
+            let length = log.service.locks.expected_length(&next.access);
             let offset = length
                 .unwrap_or(UNKNOWN_LENGTH)
                 .mul_f64(fault.healing_position);

@@ -118,6 +118,32 @@ fn a_holder_can_stay_paused_until_its_successor_has_finished() {
 }
 
 #[test]
+fn only_a_conflicting_hold_takes_a_lock_over_and_a_fault_hits_a_lock_once() {
+    let permit = |slot| format!("SET redlock-quorum:slot:{slot}:a {slot} NX PX 500");
+    let reader = |token, expiry| format!("ZADD a GT {expiry} {token}");
+    let writer = "SET a token NX PX 500".to_owned();
+    let readers = [reader("one", 1500), reader("two", 1500)];
+    for (stale, next, is_takeover) in [
+        (&readers[..], reader("next", 2100), false),
+        (&readers, writer.clone(), true),
+        (&[writer], reader("next", 2100), true),
+        (&[permit(0), permit(1)], permit(2), false),
+        (&[permit(0), permit(1)], permit(1), true),
+    ] {
+        let mut scene = Scene::new();
+        for line in stale {
+            run(&mut scene.log.service.locks, &[0], Some(0), 1000, line);
+        }
+        scene.apply(1000);
+        run(&mut scene.log.service.locks, &[0], Some(1), 1600, &next);
+        assert_eq!(scene.heals(1630), is_takeover, "{next}");
+        let hits = scene.log.numbered_hits();
+        let takeovers = Vec::from_iter(hits.map(|(hit, _)| hit.was_taken_over()));
+        assert_eq!(takeovers, [is_takeover], "{next}");
+    }
+}
+
+#[test]
 fn a_holder_is_not_paused_for_ever_if_no_other_instance_wants_its_lock() {
     let mut scene = Scene::new();
     scene.take(0, "a", 1000);

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::super::run_log::RunLog;
+use super::super::standstills::Standstills;
 use super::guarantees::client_pauses;
 
 /// The longest time that passing a lock to the next holder takes in a healthy run. Shorter periods
@@ -60,6 +61,14 @@ impl Availability {
             measured,
             gaps,
         }
+    }
+
+    /// Returns the share as if locks had been available during the standstills.
+    pub(super) fn share_without(&self, standstills: &Standstills) -> f64 {
+        let gaps = Periods::union(self.gaps.iter().map(|gap| gap.from..gap.until));
+        let running: Duration = gaps.0.iter().map(|gap| standstills.running_time(gap)).sum();
+        let excused = gaps.length() - running;
+        self.share + excused.div_duration_f64(self.measured.max(HAND_OVER))
     }
 
     pub(crate) fn longest_gap(&self) -> Duration {

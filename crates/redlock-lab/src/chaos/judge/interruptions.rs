@@ -7,7 +7,7 @@ use std::cmp::max_by_key;
 
 use super::super::plan::FaultAction;
 use super::super::run_log::RunLog;
-use super::super::service::locks::ObservedHold;
+use super::super::service::hold::ObservedHold;
 use super::{Guarantees, nanos};
 
 pub(super) struct Interruption<'a> {
@@ -42,7 +42,7 @@ pub(super) fn find_interruptions<'a>(
             && let Some(from) = last_use_if_lost(last, log, guarantees)
         {
             interruptions.push(Interruption {
-                lock: &last.lock,
+                lock: last.name(),
                 from,
                 resumed_at: holds.peek().map(|next| next.from),
             });

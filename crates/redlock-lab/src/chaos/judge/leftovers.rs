@@ -32,8 +32,7 @@ pub(super) fn check_leaked_keys(log: &RunLog, guarantees: &Guarantees) -> Verdic
                 .get(value.as_str())
                 .map_or(*first, |hold| hold.effective_end().max(*first));
             let unheld = since..*last;
-            let lasted =
-                unheld.end.saturating_sub(unheld.start) > nanos(guarantees.rollback_within);
+            let lasted = log.standstills.running_time(&unheld) > guarantees.rollback_within;
             let is_leak = lasted && !is_leftover_excused(log, guarantees, *node, value, &unheld);
             is_leak.then(|| LeftKey {
                 node: log.node_label(*node),

@@ -8,6 +8,7 @@ use super::super::aim::skipped_hold;
 use super::super::plan::FaultAction;
 use super::super::run_log::{AppliedFault, RunLog};
 use super::super::scenario::{Aim, FaultKind, Scenario, Until};
+use super::super::service::hold::Mode;
 use super::super::service::log::Hit;
 
 /// Describes why the run has not tested the service, as sentences without a full stop.
@@ -56,15 +57,23 @@ pub(super) fn why_aim_missed(
     {
         return None;
     }
-    let mut why = if !hits.is_empty() {
-        let advice = match log.service.instances.len() {
-            1 => "that needs --instances 2 or more",
-            _ => {
+    let mut why = if let Some(hit) = hits.first() {
+        let advice = match hit.hold.mode() {
+            _ if log.service.instances.len() == 1 => "that needs --instances 2 or more",
+            Mode::Reader => {
+                "only a writer takes over from a reader, so every instance must write several \
+                 times a second"
+            }
+            Mode::Slot => {
+                "only the same permit counts, so the instances must ask for more permits than the \
+                 semaphore has"
+            }
+            Mode::Exclusive | Mode::Leader => {
                 "the instances must contend for the same locks, and the run must be longer than \
                  the TTL"
             }
         };
-        format!("hit a holder, but no other instance acquired its lock during the fault: {advice}")
+        format!("hit a holder, but no other instance took its lock over during the fault: {advice}")
     } else if aim.lock.is_empty() {
         "never hit an instance while it held a lock".to_owned()
     } else {

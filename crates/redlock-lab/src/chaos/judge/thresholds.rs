@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use redlock_console::output;
@@ -12,7 +13,8 @@ use super::super::format_occurrences;
 use super::super::run_log::RunLog;
 use super::super::scenario::Scenario;
 use super::super::standing_lock::HOLDER;
-use super::{Availability, Judgement};
+use super::lock_usage::length_of;
+use super::{Availability, Judgement, overload};
 
 #[derive(Debug)]
 pub(crate) struct Thresholds {
@@ -34,7 +36,7 @@ struct Figures<'a> {
 
 impl Thresholds {
     /// Adds the missed thresholds to the judgement. If all were met until the faults departed from
-    /// their plan, a miss makes the run only inconclusive.
+    /// their plan, or apart from the machine's standstills, a miss makes the run only inconclusive.
     pub(crate) fn judge(&self, judgement: &mut Judgement, log: &RunLog, scenario: &Scenario) {
         judgement
             .caveats
@@ -52,6 +54,17 @@ impl Thresholds {
                 .and_then(|one| Some((one.longest_gap?, one.lock.as_str()))),
             ..of_clients
         });
+        let running = Figures::without_standstills(log, judgement);
+        if !missed.is_empty() && self.describe_missed(running).is_empty() {
+            judgement.overload = None;
+            let overload = overload::describe(log).filter(|one| !judgement.untested.contains(one));
+            judgement.untested.extend(overload);
+            let excused = missed
+                .iter()
+                .map(|text| format!("{text}, but only because of that overload"));
+            judgement.untested.extend(excused);
+            return;
+        }
         let failures = log.failed_injections.iter().map(|one| one.at);
         let Some(departed_at) = failures.chain(log.overrun_at).min() else {
             judgement.other_failures.extend(missed);
@@ -159,11 +172,35 @@ impl<'a> Figures<'a> {
             share: (1.0 - unavailable / length.as_secs_f64()) * 100.0,
             gap: availability.longest_gap(),
             losses: log.loss_times().filter(|at| *at < end).count(),
-            service_gap: whole
-                .service_locks
-                .iter()
-                .map(|one| (one.longest_gap_until(end), one.lock.as_str()))
-                .max(),
+            service_gap: longest_service_gap(whole, |gap| {
+                length_of(&(gap.start..gap.end.min(end)))
+            }),
         }
     }
+
+    /// Returns the figures without the parts of gaps in which the machine stood still.
+    fn without_standstills(log: &RunLog, whole: &'a Judgement) -> Self {
+        let availability = &whole.availability;
+        let running_time = |period: &Range<u64>| log.standstills.running_time(period);
+        let gaps = availability
+            .gaps
+            .iter()
+            .map(|gap| running_time(&(gap.from..gap.until)));
+        Self {
+            share: availability.share_without(&log.standstills) * 100.0,
+            gap: gaps.max().unwrap_or_default(),
+            losses: whole.counts.losses,
+            service_gap: longest_service_gap(whole, running_time),
+        }
+    }
+}
+
+/// Returns the length of the service's longest gap by this measure, and the name of its lock.
+fn longest_service_gap(
+    judgement: &Judgement,
+    measure: impl Fn(&Range<u64>) -> Duration,
+) -> Option<(Duration, &str)> {
+    let locks = judgement.service_locks.iter();
+    let longest = locks.filter_map(|one| Some((one.gaps.iter().map(&measure).max()?, &*one.lock)));
+    longest.max()
 }

@@ -180,10 +180,11 @@ fn lines_after_loss<'a>(
     let hold = hit.hold;
     let service = &data.log.service;
     let regained_at = service.locks.holds().iter().find_map(|next| {
-        let is_own = next.instance == hold.instance && next.lock == hold.lock;
+        let is_own = next.instance == hold.instance && next.name() == hold.name();
         (is_own && next.from > hold.until).then_some(next.from)
     });
-    let mut later_hits = data.log.hits().filter(|next| next.fault.at > hit.fault.at);
+    let later_faults = data.log.faults.iter().filter(|next| next.at > hit.fault.at);
+    let mut later_hits = later_faults.filter_map(|next| data.log.hit_by(next));
     let next_hit = later_hits.find(|next| next.hold.instance == hold.instance);
     let ends = regained_at
         .into_iter()

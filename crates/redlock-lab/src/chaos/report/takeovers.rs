@@ -13,7 +13,7 @@ use super::text::pluralize;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::RunLog;
 use crate::chaos::scenario::ClientFault;
-use crate::chaos::service::locks::ObservedHold;
+use crate::chaos::service::hold::ObservedHold;
 use crate::chaos::service::log::Hit;
 
 /// The maximum number of takeovers listed on the page. report.json has all of them.
@@ -22,7 +22,7 @@ const LISTED_MAX: usize = 500;
 const OTHER_CAUSES: &str = "work outside the lock, such as a read before the lock is acquired, a \
     guard that is dropped early, or work that continues after a lock error";
 
-/// An acquisition by another instance during a fault of the lock's holder.
+/// A conflicting hold of another instance that began during a fault of the lock's holder.
 pub(super) struct Takeover<'a> {
     stale: Hit<'a>,
     next: &'a ObservedHold,

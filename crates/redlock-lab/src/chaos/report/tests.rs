@@ -203,7 +203,7 @@ fn failed_check(next_at: u64) -> Judged {
         1_100,
         2_500,
     );
-    log.faults[1].aimed_at = Some("redlock-quorum:slot:3:vendor".to_owned());
+    log.faults[1].aimed_at = Some("vendor".to_owned());
     log.started_at = log.began_at;
     log.started_at_unix = Duration::from_secs(1_799_143_200);
     log.service.check = Some(Check {

@@ -64,7 +64,7 @@ impl Runner<'_> {
         {
             return false;
         }
-        self.examined_at = clock::now();
+        self.examined_at = self.now();
         stalls::is_recovery_decided(&self.log, &self.run.guarantees, scenario, self.examined_at)
     }
 }

@@ -2,8 +2,6 @@
 
 use std::task::Poll;
 
-use redlock_console::clock::nanos;
-
 use super::super::judge::Guarantees;
 use super::super::run_log::RunLog;
 
@@ -44,8 +42,9 @@ impl<'a> RecoveryWait<'a> {
         let is_blocked = log.blocked_since.is_some();
         self.was_blocked |= is_blocked;
         let quorum_at = self.quorum_at.filter(|_| !self.is_interrupted);
-        let bound = nanos(self.guarantees.progress_bound);
-        if quorum_at.unwrap_or(log.healed_at) + bound < now {
+        let bound = self.guarantees.progress_bound;
+        let start = quorum_at.unwrap_or(log.healed_at);
+        if log.standstills.deadline(start, bound) < now {
             return Poll::Ready(());
         }
         let has_recovered = self.have_clients_recovered(log);
@@ -58,7 +57,7 @@ impl<'a> RecoveryWait<'a> {
                 return Poll::Ready(());
             }
         }
-        if has_recovered || log.healed_at + bound < now {
+        if has_recovered || log.standstills.deadline(log.healed_at, bound) < now {
             log.extended_at.get_or_insert(now);
         }
         Poll::Pending

@@ -10,7 +10,7 @@ use redlock_testing::ClusterError;
 use tokio::sync::mpsc;
 
 use super::ServiceEvent;
-use super::locks::LOCK_COMMANDS;
+use super::commands::LOCK_COMMANDS;
 use crate::chaos::target_nodes::{Targets, attach_remote_nodes};
 
 /// The pause before a monitor reconnects. It is short, because the monitor should be back before

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use redlock_testing::Nemesis;
 
-use super::super::tests::{acquire, at, hit, hold, node, promise, run, say};
+use super::super::tests::{acquire, at, hit, hold, node, promise, run, say, stand_still};
 use super::super::{RunVerdict, judge_run};
 use super::*;
 use crate::chaos::event::EventKind;
@@ -190,6 +190,29 @@ fn service_gap_fails_the_run_only_if_it_was_too_long_before_an_injection_failed(
         });
         let judgement = judged(&log, &max_service_gap(5));
         assert_eq!(judgement.verdict(), expected, "{failed_at}");
+    }
+}
+
+/// The client's gap lasts from 10 s to 16 s, and that of the service to 20 s.
+#[test]
+fn a_threshold_that_is_missed_only_because_of_a_standstill_fails_no_run() {
+    let max_gap = Thresholds {
+        max_gap: Some(Duration::from_secs(3)),
+        ..NO_THRESHOLDS
+    };
+    let min_availability = Thresholds {
+        min_availability: Some(95.0),
+        ..NO_THRESHOLDS
+    };
+    for thresholds in [max_gap, min_availability, max_service_gap(7)] {
+        for (until, is_excused) in [(12_000, false), (15_000, true)] {
+            let mut log = run_with_service_gap();
+            hold(&mut log, 0, [10_000, 16_000, 16_010, 19_000], 1);
+            stand_still(&mut log, 11_000, until);
+            let judgement = judged(&log, &thresholds);
+            assert_eq!(judgement.failures().is_empty(), is_excused);
+            assert_eq!(judgement.untested.concat().contains("no CPU"), is_excused);
+        }
     }
 }
 

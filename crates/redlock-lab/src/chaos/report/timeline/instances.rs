@@ -1,5 +1,6 @@
 //! The lanes of the service's instances in the timeline. Each lane has a row for each of the most
-//! important locks. An arrow leads from a lock that expired under a fault to its next holder.
+//! important locks, and another for its readers. An arrow leads from a lock that expired under a
+//! fault to the next conflicting hold.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use super::super::ReportData;
 use super::super::service::describe_fault;
 use super::super::time_axis::{COLUMNS, LEFT, RIGHT};
 use super::{LABEL_MAX, ROUTE_STRIP_HEIGHT, Timeline, legend, rect_attributes};
+use crate::chaos::service::hold::ObservedHold;
 
 /// The maximum number of rows in a lane. With more locks, the last row shows all remaining ones.
 const ROWS_MAX: usize = 4;
@@ -19,23 +21,23 @@ const HEADER_HEIGHT: f64 = 13.0;
 const SPACE_BELOW: f64 = 6.0;
 
 /// The locks that the rows of each lane show.
-pub(super) struct LockRows<'a> {
-    /// The locks with a row of their own.
-    named: Vec<&'a str>,
+pub(super) struct LockRows {
+    /// The labels of the holds that have a row of their own.
+    named: Vec<String>,
     has_others: bool,
 }
 
-impl<'a> LockRows<'a> {
+impl LockRows {
     /// Chooses the locks that were hit most often, and then those that were held most often.
-    pub(super) fn of(data: ReportData<'a>) -> Self {
-        let mut counts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+    pub(super) fn of(data: ReportData<'_>) -> Self {
+        let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
         for (hit, _) in data.log.numbered_hits() {
-            counts.entry(hit.hold.name()).or_default().0 += 1;
+            counts.entry(hit.hold.label()).or_default().0 += 1;
         }
         for hold in data.log.service.locks.holds() {
-            counts.entry(hold.name()).or_default().1 += 1;
+            counts.entry(hold.label()).or_default().1 += 1;
         }
-        let mut named: Vec<&str> = counts.keys().copied().collect();
+        let mut named: Vec<String> = counts.keys().cloned().collect();
         let has_others = named.len() > ROWS_MAX;
         if has_others {
             named.sort_by_key(|lock| std::cmp::Reverse(counts[lock]));
@@ -47,7 +49,12 @@ impl<'a> LockRows<'a> {
     /// Returns the CSS class and the meaning of each row.
     fn meanings(&self) -> Vec<(String, String)> {
         let others = self.has_others.then_some("other locks");
-        let rows = self.named.iter().copied().chain(others).enumerate();
+        let rows = self
+            .named
+            .iter()
+            .map(String::as_str)
+            .chain(others)
+            .enumerate();
         rows.map(|(row, lock)| (format!("lock{row}"), format!("holding {lock}")))
             .collect()
     }
@@ -56,8 +63,9 @@ impl<'a> LockRows<'a> {
         (self.named.len() + usize::from(self.has_others)).max(1)
     }
 
-    fn row_of(&self, lock: &str) -> usize {
-        let own = self.named.iter().position(|name| *name == lock);
+    fn row_of(&self, hold: &ObservedHold) -> usize {
+        let label = hold.label();
+        let own = self.named.iter().position(|named| *named == label);
         own.unwrap_or(self.named.len())
     }
 
@@ -77,7 +85,7 @@ fn row_top(row: usize) -> f64 {
 }
 
 impl Timeline<'_> {
-    pub(super) fn draw_instance_lanes(&mut self, rows: &LockRows<'_>) {
+    pub(super) fn draw_instance_lanes(&mut self, rows: &LockRows) {
         let top = self.y;
         for instance in 0..self.data.log.service.instances.len() {
             self.draw_instance_lane(instance, rows);
@@ -102,7 +110,7 @@ impl Timeline<'_> {
         }
     }
 
-    fn draw_instance_lane(&mut self, instance: usize, rows: &LockRows<'_>) {
+    fn draw_instance_lane(&mut self, instance: usize, rows: &LockRows) {
         let log = self.data.log;
         let height = rows.lane_height();
         let name = &log.service.instances[instance].name;
@@ -116,7 +124,7 @@ impl Timeline<'_> {
         let mut columns = vec![vec![0.0; COLUMNS]; rows.count()];
         let holds = log.service.locks.holds().iter();
         for hold in holds.filter(|hold| hold.instance == instance) {
-            let row = &mut columns[rows.row_of(hold.name())];
+            let row = &mut columns[rows.row_of(hold)];
             self.scale.add_period_to_columns(row, hold.from, hold.until);
         }
         for (row, shares) in columns.iter().enumerate() {
@@ -132,7 +140,7 @@ impl Timeline<'_> {
     }
 
     /// Numbers the faults that hit a holder.
-    fn draw_fault_numbers(&mut self, top: f64, rows: &LockRows<'_>) {
+    fn draw_fault_numbers(&mut self, top: f64, rows: &LockRows) {
         let data = self.data;
         for (hit, number) in data.log.hits().zip(1..) {
             let x = self.scale.x(hit.fault.applied_at) + 2.0;
@@ -143,22 +151,24 @@ impl Timeline<'_> {
     }
 
     /// Frames the holds that a fault has hit, and draws the arrows to their successors.
-    fn draw_hits(&mut self, top: f64, rows: &LockRows<'_>) {
+    fn draw_hits(&mut self, top: f64, rows: &LockRows) {
         let data = self.data;
         for (hit, _) in data.log.numbered_hits() {
             let title = tooltip(&describe_fault(data, hit.fault, &[hit]));
-            let row = rows.row_of(hit.hold.name());
+            let row = rows.row_of(hit.hold);
             let lane_top = top + rows.total_height(hit.hold.instance);
             let (x, width) = self.x_and_width(hit.hold.from, hit.hold.until);
             let class = format!("hit lock{row}");
             let frame = rect_attributes(&class, x, lane_top + row_top(row), width, ROW_HEIGHT);
             self.picture.add("rect", frame, &title);
             let Some(next) = hit.successor else { continue };
-            let middle =
-                |instance| top + rows.total_height(instance) + row_top(row) + ROW_HEIGHT / 2.0;
-            let from = middle(hit.hold.instance);
-            let back = (from - middle(next.instance)).signum();
-            let to = middle(next.instance) + back * ROW_HEIGHT / 2.0;
+            let middle = |hold: &ObservedHold| {
+                let row = row_top(rows.row_of(hold));
+                top + rows.total_height(hold.instance) + row + ROW_HEIGHT / 2.0
+            };
+            let from = middle(hit.hold);
+            let back = (from - middle(next)).signum();
+            let to = middle(next) + back * ROW_HEIGHT / 2.0;
             let start = self.scale.x(hit.hold.until);
             let x = self.scale.x(next.from);
             let head = back * 5.0;

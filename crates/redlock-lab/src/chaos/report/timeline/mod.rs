@@ -173,6 +173,21 @@ impl Timeline<'_> {
             );
             self.draw_period("gap", gap.from, gap.until, GAP_STRIP_HEIGHT, &title);
         }
+        for standstill in data
+            .log
+            .standstills
+            .within(&(data.log.began_at..data.log.ended_at))
+        {
+            let length = Duration::from_nanos(standstill.end - standstill.start);
+            let title = format!("the tool got no CPU for {:.2} s", length.as_secs_f64());
+            self.draw_period(
+                "paused",
+                standstill.start,
+                standstill.end,
+                GAP_STRIP_HEIGHT,
+                &title,
+            );
+        }
         self.y += GAP_STRIP_HEIGHT + SECTION_SPACE;
     }
 

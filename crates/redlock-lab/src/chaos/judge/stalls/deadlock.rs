@@ -1,0 +1,120 @@
+//! The search for overlong holds at the same time, each of whose holders waits for another of the
+//! locks.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use redlock_console::output::percentile;
+
+use super::super::lock_usage::Usage;
+use super::{MARGIN, Recovery, Stall, StallKind};
+use crate::chaos::service::hold::{Mode, ObservedHold};
+use crate::chaos::service::locks::group_of;
+
+/// The shortest deadlock. A timeout ends a deadlock, so this is below the `max_wait` of the
+/// scenario `service`.
+const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
+/// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's holds.
+/// The median would not do, because most holds of such a service may be deadlocked.
+///
+/// The nodes do not show which task of an instance waits. Without this factor, slow workers that
+/// each take one lock would look like a deadlock whenever two instances have one lock each.
+const DEADLOCK_FACTOR: u32 = 10;
+
+impl<'a> Recovery<'a> {
+    pub(super) fn first_deadlock(&self) -> Option<Stall> {
+        let long = self.long_holds();
+        long.iter().find_map(|latest| {
+            let start = latest.from.max(self.period.start);
+            let end = self.log.standstills.deadline(start, DEADLOCK_MIN);
+            let mut cycle = long.clone();
+            cycle.retain(|hold| hold.from <= start && end <= hold.until);
+            // An instance's oldest permit or read lock stands for its others.
+            let mut seen = BTreeSet::new();
+            cycle.retain(|hold| seen.insert((hold.instance, &hold.access)));
+            cycle.retain(|hold| !self.grants_permits(hold, &(start..end)));
+            // Each round removes the holders that wait for none of the remaining locks.
+            for _ in 0..cycle.len() {
+                let held = cycle.clone();
+                cycle.retain(|hold| self.awaited_lock(hold, &held, end).is_some());
+            }
+            let until = cycle.iter().map(|hold| hold.until).min()?;
+            let mut text = format!("deadlock at {}:", self.format_time(start));
+            for hold in &cycle {
+                text += &format!(
+                    " {} held {} and waited for {};",
+                    self.log.service.instances[hold.instance].name,
+                    hold.label(),
+                    self.awaited_lock(hold, &cycle, end)?.escape_debug(),
+                );
+            }
+            text += " acquire locks in one order, or together with `lock_all`; a leaked guard looks \
+                     the same, and so do separate slow jobs, whose work you can keep below a second \
+                     for this test";
+            Some(Stall {
+                kind: StallKind::Deadlock,
+                period: self.clip(&(start..until)),
+                holds: cycle.into_iter().cloned().collect(),
+                text,
+            })
+        })
+    }
+
+    /// Returns the holds of the recovery period that are long enough for a deadlock. A leader is in
+    /// none, because its candidates always wait.
+    fn long_holds(&self) -> Vec<&'a ObservedHold> {
+        let holds = self.log.service.locks.holds().iter();
+        holds
+            .filter(|hold| hold.orphaned_at.is_none() && self.judged_length(hold) >= DEADLOCK_MIN)
+            .filter(|hold| !self.group(hold).is_election())
+            .filter(|hold| self.was_lock_available(&(hold.from..hold.until)))
+            .collect()
+    }
+
+    /// Whether `hold` is a permit of a semaphore whose waiters get other permits within `period`.
+    fn grants_permits(&self, hold: &ObservedHold, period: &Range<u64>) -> bool {
+        let holds = &self.usage.locks[hold.name()].holds;
+        let next = holds.get(holds.partition_point(|one| one.from <= period.start));
+        hold.mode() == Mode::Slot && next.is_some_and(|next| next.from < period.end)
+    }
+
+    /// Names a lock of another instance among `held` for which the holder of `hold` has waited
+    /// before `end`, and that seems to have held it up.
+    fn awaited_lock(
+        &self,
+        hold: &ObservedHold,
+        held: &[&'a ObservedHold],
+        end: u64,
+    ) -> Option<&'a str> {
+        let mut others = held
+            .iter()
+            .filter(|other| other.instance != hold.instance && other.name() != hold.name());
+        let awaited = others.find(|other| {
+            let waits = self.log.service.locks.waits(other.name(), hold.from..end);
+            let mut own = waits.iter().filter(|wait| wait.instance == hold.instance);
+            own.any(|wait| other.blocks(wait)) && self.is_overlong(hold, other)
+        });
+        awaited.map(|other| other.name())
+    }
+
+    /// Whether `hold` lasts longer than its work explains. A timeout ends the deadlock of a slow
+    /// service before [`DEADLOCK_FACTOR`] is reached. But such a service sometimes gets both locks,
+    /// which shows how long the work takes.
+    fn is_overlong(&self, hold: &ObservedHold, awaited: &ObservedHold) -> bool {
+        let length = self.judged_length(hold);
+        let group = self.group(hold);
+        let brief = percentile(group.lengths(self.log), 25).filter(|_| group.is_steady());
+        if brief.is_some_and(|brief| length >= brief * DEADLOCK_FACTOR) {
+            return true;
+        }
+        // Such a service completes too few holds for steady use.
+        let work = group.work_together_with(self.group(awaited), self.log);
+        work.is_some_and(|work| length >= work.mul_f64(MARGIN))
+    }
+
+    /// Returns the usage of a hold's group. The hold must have begun by the end of the period.
+    fn group(&self, hold: &ObservedHold) -> &Usage<'a> {
+        &self.usage.groups[&group_of(hold.name())]
+    }
+}
