@@ -141,9 +141,7 @@ impl Command {
                 return Some(message);
             }
             substitute.wait(reaper).await;
-            substitute.handle(Event::Tick, now(), &mut |message| {
-                self.inbox.push_back(message)
-            });
+            substitute.handle([], now(), &mut |message| self.inbox.push_back(message));
         }
         let message = loop {
             tokio::select! {
@@ -175,7 +173,7 @@ impl Command {
             return self.channel.send(&message);
         };
         let mut send = |message| self.inbox.push_back(message);
-        substitute.handle(Event::Message(message), now(), &mut send);
+        substitute.handle([Event::Message(message)], now(), &mut send);
     }
 
     /// Supervises the processes that a dead guardian has left behind. On Linux, the kernel has

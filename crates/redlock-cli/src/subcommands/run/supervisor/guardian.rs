@@ -72,16 +72,18 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
 async fn supervise(mut driver: GuardianDriver, mut channel: Channel, mut reaper: Reaper) {
     let mut has_tool = true;
     while !driver.is_finished() {
-        let event = tokio::select! {
+        let first = tokio::select! {
             biased;
-            message = channel.receive(), if has_tool => message.map_or(Event::ToolDied, Event::Message),
-            () = driver.wait(&mut reaper) => Event::Tick,
+            message = channel.receive(), if has_tool => Some(message.map_or(Event::ToolDied, Event::Message)),
+            () = driver.wait(&mut reaper) => None,
         };
-        has_tool &= event != Event::ToolDied;
+        has_tool &= first != Some(Event::ToolDied);
         let now = now();
-        if event != Event::Tick || !has_tool || !channel.has_unread() {
-            driver.handle(event, now, &mut |message| channel.send(&message));
-        }
+        let unread = channel.receive_unread().await;
+        let inputs = first
+            .into_iter()
+            .chain(unread.into_iter().map(Event::Message));
+        driver.handle(inputs, now, &mut |message| channel.send(&message));
     }
     channel.flush().await;
 }

@@ -34,10 +34,11 @@ impl GuardianDriver {
         }
     }
 
-    /// Handles the exits of children, and then `event`. Passes each message for the tool to `send`.
+    /// Handles the exits of children, then `inputs`, and then the timers. Passes each message for the
+    /// tool to `send`.
     pub(super) fn handle(
         &mut self,
-        event: Event,
+        inputs: impl IntoIterator<Item = Event>,
         now: Moment,
         send: &mut impl FnMut(FromGuardian),
     ) {
@@ -49,7 +50,8 @@ impl GuardianDriver {
         });
         let orphan = exits.has_orphans.then_some(Event::OrphanExited);
         let all = have_all_exited.then_some(Event::AllExited);
-        for event in [command, orphan, all, Some(event)].into_iter().flatten() {
+        let exits = [command, orphan, all].into_iter().flatten();
+        for event in exits.chain(inputs).chain([Event::Tick]) {
             self.apply(event, now, send);
         }
     }

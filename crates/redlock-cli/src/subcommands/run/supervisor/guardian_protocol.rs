@@ -2,14 +2,20 @@
 
 use std::io;
 
+use redlock_console::processes::POLL_INTERVAL;
 use rustix::io::ioctl_fionread;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::timeout;
 
 use super::Moment;
+
+/// The most messages that are received at once, so that a flood of them cannot starve the timers.
+/// A socket's buffer has room for a few hundred.
+const BATCH_MAX: usize = 1024;
 
 /// A message from `redlock run` to the guardian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -145,10 +151,23 @@ impl Channel {
         }
     }
 
-    /// Whether the socket has unread data. After a pause, the runtime can fire a timer before it has
-    /// noticed that data.
-    pub(super) fn has_unread(&self) -> bool {
-        ioctl_fionread(self.writer.as_ref()).is_ok_and(|bytes| bytes > 0)
+    /// Receives the messages that have already arrived.
+    pub(super) async fn receive_unread<T: DeserializeOwned>(&mut self) -> Vec<T> {
+        let mut messages = Vec::new();
+        // The peer can be paused in the middle of a line.
+        while messages.len() < BATCH_MAX
+            && self.has_unread()
+            && let Ok(Some(message)) = timeout(POLL_INTERVAL, self.receive()).await
+        {
+            messages.push(message);
+        }
+        messages
+    }
+
+    /// Asks the kernel, because after a pause the runtime can fire a timer before it notices data.
+    fn has_unread(&mut self) -> bool {
+        !self.lines.get_ref().buffer().is_empty()
+            || ioctl_fionread(self.writer.as_ref()).is_ok_and(|bytes| bytes > 0)
     }
 }
 

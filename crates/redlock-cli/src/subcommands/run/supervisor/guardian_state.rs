@@ -56,7 +56,8 @@ pub(super) enum Event {
     FeedersTerminated(Vec<String>),
     /// The result of [`Action::Kill`].
     Swept(Sweep),
-    /// Time has passed. All earlier messages must have been handled, because one may extend the lease.
+    /// Time has passed. Follows each batch of messages, which must have all that arrived earlier,
+    /// because one may extend the lease.
     Tick,
 }
 
@@ -109,6 +110,8 @@ pub(super) struct GuardianState {
     /// The signal that ends the wait for background work.
     stopped_by: Option<i32>,
     has_tool: bool,
+    /// The signals that all processes have got since the last tick.
+    broadcast: Vec<i32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -172,6 +175,7 @@ impl GuardianState {
             is_asked_to_stop: false,
             stopped_by: None,
             has_tool: true,
+            broadcast: Vec::new(),
         }
     }
 
@@ -212,6 +216,7 @@ impl GuardianState {
             Event::FeedersTerminated(names) => self.handle_feeders_terminated(names),
             Event::Swept(sweep) => self.handle_swept(sweep, now),
             Event::Tick => {
+                self.broadcast.clear();
                 let due = self.timers().find(|(_, at)| *at <= now);
                 due.map_or_else(Vec::new, |(timer, _)| self.handle_timer(timer, now))
             }
@@ -281,7 +286,13 @@ impl GuardianState {
         }
         match delivery {
             Delivery::Done => Vec::new(),
-            Delivery::Forward if self.policy.signal_descendants => vec![Action::SignalAll(signal)],
+            // Each takes a search, so a backlog of them would delay SIGKILL. The kernel merges
+            // pending signals too.
+            Delivery::Forward if self.broadcast.contains(&signal.as_raw()) => Vec::new(),
+            Delivery::Forward if self.policy.signal_descendants => {
+                self.broadcast.push(signal.as_raw());
+                vec![Action::SignalAll(signal)]
+            }
             // The command knows best which work its children must finish before they stop.
             Delivery::Forward => vec![Action::SignalCommand(signal)],
         }
@@ -459,3 +470,6 @@ impl BackgroundWait {
         is_new
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -59,15 +59,22 @@ impl SupervisorModel {
         let Some(mut guardian) = world.guardian.take() else {
             return;
         };
-        let mut events = Vec::from_iter(world.result.take());
-        if events.is_empty() {
-            events = self.reap(world);
-            events.push(world.to_guardian.pop_front().unwrap_or(Event::Tick));
+        if world.batch.is_empty() {
+            world.batch = self.reap(world).into();
+            world.batch.append(&mut world.to_guardian);
+            world.batch.push_back(Event::Tick);
         }
-        for event in events {
+        // A search takes time, so the step ends before its result.
+        let mut result = None;
+        while result.is_none()
+            && let Some(event) = world.batch.pop_front()
+        {
             for action in guardian.handle(event, world.now) {
-                world.result = self.perform(world, action);
+                result = self.perform(world, action);
             }
+        }
+        if let Some(result) = result {
+            world.batch.push_front(result);
         }
         if guardian.wake_at().is_some() {
             world.guardian = Some(guardian);

@@ -151,8 +151,8 @@ struct World {
     guardian: Option<GuardianState>,
     /// Whether `guardian` runs inside the tool.
     is_substitute: bool,
-    /// The result of the guardian's last action.
-    result: Option<guardian_state::Event>,
+    /// The events that the guardian has collected, and has not handled yet.
+    batch: VecDeque<guardian_state::Event>,
     to_guardian: VecDeque<guardian_state::Event>,
     /// `None` is the end of the channel.
     to_tool: VecDeque<Option<FromGuardian>>,
@@ -195,7 +195,7 @@ impl Model for SupervisorModel {
             tool: Some(JobState::new(config, false)),
             guardian: Some(self.new_guardian(config)),
             is_substitute: false,
-            result: None,
+            batch: VecDeque::new(),
             to_guardian: VecDeque::new(),
             to_tool: VecDeque::new(),
             signals: VecDeque::new(),
@@ -455,7 +455,7 @@ impl World {
     fn has_guardian_input(&self) -> bool {
         let is_exited = |process: &Process| matches!(process, Process::Exited(_));
         let wake_at = self.guardian.as_ref().and_then(GuardianState::wake_at);
-        self.result.is_some()
+        !self.batch.is_empty()
             || !self.to_guardian.is_empty()
             || self.processes.iter().any(is_exited)
             || wake_at.is_some_and(|at| at <= self.now)
@@ -463,7 +463,7 @@ impl World {
 
     fn end_guardian(&mut self) {
         self.guardian = None;
-        self.result = None;
+        self.batch.clear();
         if !self.is_substitute {
             self.to_tool.push_back(None);
         }
