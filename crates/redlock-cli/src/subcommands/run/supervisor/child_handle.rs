@@ -150,11 +150,10 @@ impl Command {
                 () = reaper.wait_for_child_exit() => {}
             }
             // The guardian has died, and the channel has not shown that yet.
-            if let Some(status) = self.descendants.reap().command {
+            if let Some(status) = self.descendants.reap() {
                 break Some(FromGuardian::Ended(CommandExit {
                     status,
                     ending_signals: 0,
-                    may_have_work: false,
                 }));
             }
         };

@@ -1,6 +1,6 @@
 //! Carries out the decisions of [`GuardianState`] on real processes.
 
-use redlock_console::processes::{Descendants, Reaper};
+use redlock_console::processes::{Descendants, Exited, Reaper};
 use rustix::process::kill_process;
 
 use super::guardian_protocol::FromGuardian;
@@ -42,16 +42,18 @@ impl GuardianDriver {
         now: Moment,
         send: &mut impl FnMut(FromGuardian),
     ) {
-        let exits = self.descendants.reap();
-        let have_all_exited = self.descendants.have_all_exited();
-        let command = exits.command.map(|status| Event::CommandExited {
-            status,
-            is_outlived: exits.has_orphans || !have_all_exited,
-        });
-        let orphan = exits.has_orphans.then_some(Event::OrphanExited);
-        let all = have_all_exited.then_some(Event::AllExited);
-        let exits = [command, orphan, all].into_iter().flatten();
-        for event in exits.chain(inputs).chain([Event::Tick]) {
+        while let Some(exited) = self.descendants.reap_one() {
+            let event = match exited {
+                Exited::Command(status) => Event::CommandExited(status),
+                Exited::Orphan => Event::OrphanExited,
+            };
+            self.apply(event, now, send);
+        }
+        let all_exited = self
+            .descendants
+            .have_all_exited()
+            .then_some(Event::AllExited);
+        for event in all_exited.into_iter().chain(inputs).chain([Event::Tick]) {
             self.apply(event, now, send);
         }
     }

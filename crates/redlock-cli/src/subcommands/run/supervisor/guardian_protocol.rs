@@ -51,7 +51,8 @@ pub(super) enum FromGuardian {
     DeadlinePassed,
     /// `max_hold` has passed, and the guardian is terminating the command.
     HeldTooLong,
-    /// The command has succeeded, and has left these background processes.
+    /// The command has succeeded, and has left these background processes. They may have exited
+    /// together with it.
     WorkFound(Vec<String>),
     /// No background process is left, or there was none. Daemons may still be running.
     WorkEnded,
@@ -79,9 +80,6 @@ pub(super) struct CommandExit {
     /// How many [ending signals](redlock_console::signals::ENDING) the guardian had received by then.
     /// Later ones have not reached the command, but may have reached its background processes.
     pub(super) ending_signals: u32,
-    /// Whether the command has left processes that count as background work until the guardian has
-    /// examined them. They may exit before it can.
-    pub(super) may_have_work: bool,
 }
 
 /// The limit that has ended the wait for background processes.

@@ -39,19 +39,15 @@ pub(super) enum Event {
     /// has exited.
     Message(ToGuardian),
     ToolDied,
-    CommandExited {
-        /// The raw `waitpid` status.
-        status: i32,
-        /// Whether a descendant is running, or was reaped together with the command.
-        is_outlived: bool,
-    },
+    /// Has the raw `waitpid` status. Precedes the exits of orphans that have not been reaped yet.
+    CommandExited(i32),
     /// A descendant has exited that had become our child.
     OrphanExited,
     /// The kernel reports that no descendant is left.
     AllExited,
-    /// The result of [`Action::FindWork`]: the names of the background work. `None` if the search
-    /// may have missed it.
-    WorkSearched(Option<Vec<String>>),
+    /// The result of [`Action::FindWork`]: the names of the background work, including any that has
+    /// exited and is not reaped.
+    WorkSearched(Vec<String>),
     /// The result of [`Action::TerminateFeeders`].
     FeedersTerminated(Vec<String>),
     /// The result of [`Action::Kill`].
@@ -203,10 +199,7 @@ impl GuardianState {
                 self.has_tool = false;
                 self.terminate(None, now)
             }
-            Event::CommandExited {
-                status,
-                is_outlived,
-            } => self.handle_command_exited(status, is_outlived, now),
+            Event::CommandExited(status) => self.handle_command_exited(status, now),
             Event::OrphanExited => {
                 self.search_by(now);
                 Vec::new()
@@ -300,12 +293,7 @@ impl GuardianState {
 
     // Background work
 
-    fn handle_command_exited(
-        &mut self,
-        status: i32,
-        is_outlived: bool,
-        now: Moment,
-    ) -> Vec<Action> {
+    fn handle_command_exited(&mut self, status: i32, now: Moment) -> Vec<Action> {
         let is_by_itself = self.phase == Phase::Running;
         let awaits_work = is_by_itself
             && status == 0
@@ -315,7 +303,6 @@ impl GuardianState {
         let ended = Action::Send(FromGuardian::Ended(CommandExit {
             status,
             ending_signals: self.ending_signals,
-            may_have_work: awaits_work && is_outlived,
         }));
         if awaits_work {
             self.phase = Phase::Awaiting(BackgroundWait {
@@ -323,10 +310,14 @@ impl GuardianState {
                 search_at: now,
                 stage: WaitStage::Begun,
             });
-        } else if is_by_itself && self.policy.leave_running {
+            // At once, because a signal may end the work, and the tool must know that there was some.
+            return vec![ended, Action::FindWork];
+        }
+        if is_by_itself && self.policy.leave_running {
             self.phase = Phase::Finished;
             return vec![ended, Action::Send(FromGuardian::Detached)];
-        } else if is_by_itself {
+        }
+        if is_by_itself {
             self.phase = Phase::Lingering(now + LINGER);
         }
         vec![ended]
@@ -338,19 +329,19 @@ impl GuardianState {
         }
     }
 
-    fn handle_work_searched(&mut self, work: Option<Vec<String>>, now: Moment) -> Vec<Action> {
+    fn handle_work_searched(&mut self, names: Vec<String>, now: Moment) -> Vec<Action> {
         let Phase::Awaiting(mut wait) = self.phase else {
             return Vec::new();
         };
         let linger_end = wait.since + LINGER;
-        if work.as_ref().is_some_and(Vec::is_empty) {
+        if names.is_empty() {
             self.phase = Phase::Lingering(linger_end);
             return vec![Action::Send(FromGuardian::WorkEnded)];
         }
         let (limit, limit_at) = self.first_limit(wait.since);
         let cut_at = limit_at.max(linger_end);
         if cut_at <= now {
-            let message = FromGuardian::CutShort(work.unwrap_or_default(), limit);
+            let message = FromGuardian::CutShort(names, limit);
             return self.terminate(Some(Action::Send(message)), now);
         }
         let is_lingering = now < linger_end;
@@ -361,15 +352,13 @@ impl GuardianState {
         };
         wait.search_at = next.min(cut_at);
         let mut actions = Vec::new();
-        if let Some(names) = work {
-            if wait.advance_to(WaitStage::WorkFound) {
-                actions.push(Action::Send(FromGuardian::WorkFound(names.clone())));
-            }
-            if !is_lingering && wait.advance_to(WaitStage::Announced) {
-                actions.push(Action::Send(FromGuardian::Awaited(names)));
-            } else if wait.stage == WaitStage::Announced {
-                actions.push(Action::TerminateFeeders);
-            }
+        if wait.advance_to(WaitStage::WorkFound) {
+            actions.push(Action::Send(FromGuardian::WorkFound(names.clone())));
+        }
+        if !is_lingering && wait.advance_to(WaitStage::Announced) {
+            actions.push(Action::Send(FromGuardian::Awaited(names)));
+        } else if wait.stage == WaitStage::Announced {
+            actions.push(Action::TerminateFeeders);
         }
         self.phase = Phase::Awaiting(wait);
         actions

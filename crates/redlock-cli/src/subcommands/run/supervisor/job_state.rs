@@ -97,7 +97,7 @@ enum Phase {
     Finished,
 }
 
-/// The background work that a signal would leave unfinished, with its names as far as known.
+/// The background work that a signal would leave unfinished, with its names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Work {
     None,
@@ -193,9 +193,6 @@ impl JobState {
             FromGuardian::Ended(exit) => {
                 self.ending.status = Some(exit.status);
                 self.signals.in_time = exit.ending_signals;
-                if exit.may_have_work {
-                    self.work = Work::Running(Vec::new());
-                }
             }
             FromGuardian::DeadlinePassed => self.interrupt(Interruption::LockLost, now),
             FromGuardian::HeldTooLong => self.interrupt(Interruption::HeldTooLong, now),
@@ -231,6 +228,7 @@ impl JobState {
     fn take_over(&mut self) -> Vec<Action> {
         let mut policy = TerminationPolicy {
             leave_running: false,
+            background_wait: Duration::ZERO,
             ..self.config.policy
         };
         if self.phase == Phase::GuardianKilled {

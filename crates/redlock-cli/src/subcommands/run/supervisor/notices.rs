@@ -66,10 +66,7 @@ pub(super) fn format_notice(notice: Notice, policy: TerminationPolicy) -> Option
 }
 
 fn format_cut_short(names: &[String], limit: BackgroundLimit, policy: TerminationPolicy) -> String {
-    let names = match names {
-        [] => "processes that have just exited".to_owned(),
-        names => names.join(", "),
-    };
+    let names = names.join(", ");
     match limit {
         BackgroundLimit::Signal(_) => format!(
             "a signal has ended the wait for the command's background processes, so they are \

@@ -1,5 +1,7 @@
 //! The model's drivers of the two state machines.
 
+use std::collections::VecDeque;
+
 use redlock_console::processes::Sweep;
 use rustix::process::Signal;
 
@@ -60,9 +62,7 @@ impl SupervisorModel {
             return;
         };
         if world.batch.is_empty() {
-            world.batch = self.reap(world).into();
-            world.batch.append(&mut world.to_guardian);
-            world.batch.push_back(Event::Tick);
+            world.batch = collect_events(world);
         }
         // A search takes time, so the step ends before its result.
         let mut result = None;
@@ -81,27 +81,6 @@ impl SupervisorModel {
         } else {
             world.end_guardian();
         }
-    }
-
-    fn reap(&self, world: &mut World) -> Vec<Event> {
-        let mut events = Vec::new();
-        let [command, descendant] = &mut world.processes;
-        if let Process::Exited(status) = *command {
-            *command = Process::Reaped;
-            let is_outlived = *descendant != Process::Reaped;
-            events.push(Event::CommandExited {
-                status,
-                is_outlived: is_outlived && self.mistake != Some(Mistake::WorkMustBeSeen),
-            });
-        }
-        if let Process::Exited(_) = descendant {
-            *descendant = Process::Reaped;
-            events.push(Event::OrphanExited);
-        }
-        if world.processes == [Process::Reaped; 2] {
-            events.push(Event::AllExited);
-        }
-        events
     }
 
     /// Returns the indices of the running processes that the guardian can find.
@@ -136,8 +115,13 @@ impl SupervisorModel {
                 }
             }
             Action::FindWork => {
-                let work = names.filter(|_| self.scenario.role != Role::Daemon);
-                return Some(Event::WorkSearched(Some(work.collect())));
+                let descendant = world.processes[DESCENDANT];
+                let is_found = descendant.is_alive()
+                    || descendant != Process::Reaped
+                        && self.mistake != Some(Mistake::WorkMustBeSeen);
+                let is_work = is_found && self.scenario.role != Role::Daemon;
+                let work = is_work.then(|| DESCENDANT.to_string());
+                return Some(Event::WorkSearched(work.into_iter().collect()));
             }
             Action::TerminateFeeders => return Some(Event::FeedersTerminated(Vec::new())),
             Action::Kill => return Some(Event::Swept(self.kill(world, &found))),
@@ -163,4 +147,23 @@ impl SupervisorModel {
             Some(Mistake::LeaseIgnored | Mistake::WorkMustBeSeen) | None => sweep,
         }
     }
+}
+
+/// Returns the guardian's next events. It reaps the rest only after it has handled the command's exit.
+fn collect_events(world: &mut World) -> VecDeque<Event> {
+    if let Process::Exited(status) = world.processes[COMMAND] {
+        world.processes[COMMAND] = Process::Reaped;
+        return [Event::CommandExited(status)].into();
+    }
+    let mut events = VecDeque::new();
+    if let Process::Exited(_) = world.processes[DESCENDANT] {
+        world.processes[DESCENDANT] = Process::Reaped;
+        events.push_back(Event::OrphanExited);
+    }
+    if world.processes == [Process::Reaped; 2] {
+        events.push_back(Event::AllExited);
+    }
+    events.append(&mut world.to_guardian);
+    events.push_back(Event::Tick);
+    events
 }

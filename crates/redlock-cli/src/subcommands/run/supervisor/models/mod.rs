@@ -94,7 +94,7 @@ enum Mistake {
     LeaseIgnored,
     /// The time for dying counts from the first SIGKILL to any process.
     OneTimeoutForAll,
-    /// Processes count as work only once the guardian has found them.
+    /// Processes count as work only if the guardian has found them running.
     WorkMustBeSeen,
     /// The guardian waits for a process that SIGKILL does not end.
     NeverGivesUp,
@@ -458,6 +458,7 @@ impl World {
         !self.batch.is_empty()
             || !self.to_guardian.is_empty()
             || self.processes.iter().any(is_exited)
+            || self.processes == [Process::Reaped; 2]
             || wake_at.is_some_and(|at| at <= self.now)
     }
 

@@ -104,6 +104,11 @@ fn the_rules_hold_under_signals() {
         scenario(&[SignalTool(Signal::TERM)], hard_stop),
         &[0, 74, 124, 137, 143],
     );
+    // Without work, no signal changes the command's exit code.
+    assert_safe(
+        scenario(&[SignalAll(Signal::TERM)], |it| it.role = Role::Daemon),
+        &[0, 74],
+    );
     let elect = |it: &mut Scenario| it.policy.background_wait = Duration::ZERO;
     assert_safe(scenario(&[SignalAll(Signal::TERM)], elect), &[0, 74]);
 }
