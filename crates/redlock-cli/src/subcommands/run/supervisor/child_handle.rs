@@ -204,8 +204,8 @@ impl Command {
         }
     }
 
-    pub(super) fn kill_guardian(&self) {
-        let _ = kill_process(self.guardian, Signal::KILL);
+    pub(super) fn signal_guardian(&self, signal: Signal) {
+        let _ = kill_process(self.guardian, signal);
     }
 }
 

@@ -23,13 +23,11 @@ use rustix::process::Signal;
 use super::Moment;
 use super::countdown::Countdown;
 use super::guardian_protocol::{BackgroundLimit, CommandExit, Delivery, FromGuardian, ToGuardian};
-use super::policy::{GuardianConfig, TerminationPolicy};
+use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
 
 /// How long descendants may take to exit by themselves after the command has exited: long enough to
 /// drain a pipe. Also the interval between searches for background work.
 pub(super) const LINGER: Duration = Duration::from_millis(500);
-/// How long before the end of the lease the processes get SIGKILL, because they take time to die.
-pub(super) const KILL_MARGIN: Duration = Duration::from_millis(50);
 /// A longer time between two rounds of SIGKILL is a pause, in which the processes could not die.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
@@ -218,8 +216,8 @@ impl GuardianState {
 
     /// The timers of the current phase. If several are due, the first one fires.
     fn timers(&self) -> impl Iterator<Item = (Timer, Moment)> + use<> {
-        let lead_time = self.policy.lead_time.max(KILL_MARGIN);
-        let deadline = Some((Timer::Deadline, self.lease_until.saturating_sub(lead_time)));
+        let deadline = self.lease_until.saturating_sub(self.policy.reserve());
+        let deadline = Some((Timer::Deadline, deadline));
         let overdue = self.kill_at.map(|at| (Timer::Overdue, at));
         let kill = |at| (Timer::Kill, at);
         let timers = match self.phase {

@@ -9,6 +9,7 @@ use redlock_console::output::setting;
 use redlock_console::processes::adopt_orphans;
 use redlock_console::{Exit, Failure};
 use redlock_quorum::{ExtendError, Guard, Released};
+use rustix::process::Signal;
 use tokio::time::sleep;
 
 use super::child_handle::Command;
@@ -110,7 +111,8 @@ impl Job<'_> {
     ) {
         match action {
             Action::Send(message) => command.send(message),
-            Action::KillGuardian => command.kill_guardian(),
+            Action::ResumeGuardian => command.signal_guardian(Signal::CONT),
+            Action::KillGuardian => command.signal_guardian(Signal::KILL),
             Action::TakeOver(config) => command.take_over(config),
             Action::RestoreTerminal => terminal.into_iter().for_each(SavedTerminalModes::restore),
             Action::Notify(notice) => {

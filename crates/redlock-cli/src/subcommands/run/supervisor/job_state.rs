@@ -46,6 +46,8 @@ pub(super) enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Send(ToGuardian),
+    /// Send SIGCONT to the guardian, which must act now even if somebody has stopped it.
+    ResumeGuardian,
     KillGuardian,
     /// Run the guardian's state machine in this process. Later messages go there.
     TakeOver(GuardianConfig),
@@ -297,6 +299,10 @@ impl JobState {
         {
             actions.push(Action::Notify(Notice::SlowStop));
         }
+        let is_urgent = lease_left <= Some(self.config.policy.reserve());
+        if matches!(self.phase, Phase::Guarded(_)) && is_urgent {
+            actions.push(Action::ResumeGuardian);
+        }
         if matches!(self.phase, Phase::Guarded(Some(at)) if at <= now) {
             self.phase = Phase::GuardianKilled;
             actions.push(Action::KillGuardian);
@@ -315,19 +321,19 @@ impl JobState {
     fn awaits_renewal(&self, lease_left: Option<Duration>) -> bool {
         self.ending.interruption == Some(Interruption::LockLost)
             && !self.is_last
-            && lease_left.is_some_and(|left| left <= self.config.policy.lead_time)
+            && lease_left.is_some_and(|left| left <= self.config.policy.reserve())
             && lease_left <= self.lease_left
     }
 
     fn poll_lease(&mut self, lease_left: Option<Duration>, now: Moment) -> Option<Action> {
         self.lease_left = lease_left;
         let Some(left) = lease_left else {
-            self.poll_at = Moment::MAX;
+            self.poll_at = now + POLL_INTERVAL_MAX;
             let is_news = self.ending.interruption.is_none();
             self.interrupt(Interruption::LockLost, now);
             return is_news.then_some(Action::Send(ToGuardian::End));
         };
-        let until_deadline = left.saturating_sub(self.config.policy.lead_time);
+        let until_deadline = left.saturating_sub(self.config.policy.reserve());
         let interval = until_deadline / POLLS_PER_TIME_LEFT;
         self.poll_at = now + interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         let until = now + left;

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Moment;
 
+/// How long before the end of the lease the processes get SIGKILL, because they take time to die.
+pub(super) const KILL_MARGIN: Duration = Duration::from_millis(50);
+
 /// The policy for terminating the command and its descendants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct TerminationPolicy {
@@ -27,6 +30,13 @@ pub(crate) struct TerminationPolicy {
     pub(crate) background_wait: Duration,
     /// Whether a forwarded signal also goes to the command's descendants.
     pub(crate) signal_descendants: bool,
+}
+
+impl TerminationPolicy {
+    /// The rest of the lease at which the guardian's deadline passes.
+    pub(super) fn reserve(self) -> Duration {
+        self.lead_time.max(KILL_MARGIN)
+    }
 }
 
 /// What a guardian knows when it begins.

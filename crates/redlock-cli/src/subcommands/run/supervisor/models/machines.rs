@@ -9,7 +9,9 @@ use super::super::guardian_protocol::Delivery;
 use super::super::guardian_state::{Action, Event, GuardianState};
 use super::super::job_state;
 use super::super::policy::GuardianConfig;
-use super::{COMMAND, DESCENDANT, Mistake, Mortality, Process, Role, Step, SupervisorModel, World};
+use super::{
+    COMMAND, DESCENDANT, Mistake, Mortality, Paused, Process, Role, Step, SupervisorModel, World,
+};
 
 impl SupervisorModel {
     pub(super) fn new_guardian(&self, mut config: GuardianConfig) -> GuardianState {
@@ -24,6 +26,7 @@ impl SupervisorModel {
             return;
         };
         world.has_resumed = false;
+        world.is_poll_due = false;
         let event = if step == Step::ToolReceives {
             let message = world.to_tool.pop_front().flatten();
             Some(message.map_or(Event::GuardianDied, Event::Message))
@@ -39,6 +42,12 @@ impl SupervisorModel {
                     Action::Send(message) => {
                         let event = super::guardian_state::Event::Message(message);
                         world.to_guardian.push_back(event);
+                    }
+                    Action::ResumeGuardian if self.scenario.is_guardian_traced => {}
+                    Action::ResumeGuardian => {
+                        world
+                            .pause
+                            .take_if(|(paused, _)| *paused == Paused::Guardian);
                     }
                     Action::KillGuardian => world.end_guardian(),
                     Action::TakeOver(config) => {

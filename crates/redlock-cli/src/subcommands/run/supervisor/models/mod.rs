@@ -23,9 +23,9 @@ use stateright::{Model, Property};
 use super::Moment;
 use super::ending::{MinimumHold, Verdict};
 use super::guardian_protocol::FromGuardian;
-use super::guardian_state::{self, GuardianState, KILL_MARGIN, LINGER};
+use super::guardian_state::{self, GuardianState, LINGER};
 use super::job_state::{GUARDIAN_GRACE_PERIOD, JobState};
-use super::policy::{GuardianConfig, TerminationPolicy};
+use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
 
 /// Every deadline of a scenario is a multiple of this, so the pauses end between any two of them.
 const GRID: Duration = LINGER;
@@ -52,6 +52,8 @@ struct Scenario {
     command: Mortality,
     descendant: Mortality,
     role: Role,
+    /// Whether SIGCONT fails to end a pause of the guardian, as under a debugger.
+    is_guardian_traced: bool,
     /// Each can happen once.
     incidents: &'static [Incident],
 }
@@ -161,6 +163,9 @@ struct World {
     may_pause: bool,
     /// Whether the tool has not woken since a pause. Its timer can then fire before it sees a signal.
     has_resumed: bool,
+    /// Whether the tool has not woken since the guardian was paused. It polls many times within one
+    /// step of the grid.
+    is_poll_due: bool,
     /// One bit for each incident of the scenario that has happened.
     happened: u8,
     record: Record,
@@ -202,6 +207,7 @@ impl Model for SupervisorModel {
             pause: None,
             may_pause: true,
             has_resumed: false,
+            is_poll_due: false,
             happened: 0,
             record: Record::default(),
         }]
@@ -273,7 +279,7 @@ impl SupervisorModel {
                 steps.push(Step::ToolSeesSignal);
             }
             let is_lost = world.lease_left().is_none() && !tool.knows_of_loss();
-            let is_due = is_lost || tool.wake_at() <= Some(world.now);
+            let is_due = is_lost || world.is_poll_due || tool.wake_at() <= Some(world.now);
             if is_due && (world.signals.is_empty() || world.has_resumed) {
                 steps.push(Step::ToolWakes);
             }
@@ -309,6 +315,7 @@ impl SupervisorModel {
             Step::Pause(paused, length) => {
                 world.pause = Some((paused, world.now + length));
                 world.may_pause = false;
+                world.is_poll_due = paused == Paused::Guardian;
             }
             Step::Wait => self.wait(world),
         }
@@ -391,7 +398,12 @@ impl SupervisorModel {
     fn judge_kill(&self, world: &mut World) {
         let fits = !self.scenario.policy.may_outlast_lease || world.record.is_tool_killed;
         let is_last_chance = world.now + GRID >= world.lease_until;
-        if fits && is_last_chance && world.is_guardian_awake() && !world.record.has_sent_kill {
+        let can_resume = world.guardian.is_some()
+            && world.tool.is_some()
+            && world.is_tool_awake()
+            && !self.scenario.is_guardian_traced;
+        let can_act = world.is_guardian_awake() || can_resume;
+        if fits && is_last_chance && can_act && !world.record.has_sent_kill {
             world.record.broken = Some(KILLS_IN_TIME);
         }
     }
@@ -474,6 +486,7 @@ impl World {
         self.processes != other.processes
             || self.to_guardian != other.to_guardian
             || self.to_tool != other.to_tool
+            || self.pause != other.pause
             || self.record != other.record
     }
 }

@@ -22,6 +22,7 @@ const DEFAULTS: Scenario = Scenario {
     command: Mortality::Dies,
     descendant: Mortality::Dies,
     role: Role::Work,
+    is_guardian_traced: false,
     incidents: &[],
 };
 
@@ -116,6 +117,10 @@ fn the_rules_hold_under_signals() {
 #[test]
 fn the_rules_hold_when_the_tool_or_the_guardian_dies() {
     assert_safe(scenario(&[KillGuardian], |_| {}), &[0, 74, 124, 137]);
+    assert_safe(
+        scenario(&[KeysDeleted], |it| it.is_guardian_traced = true),
+        &[0, 74, 124],
+    );
     let long_stop = |it: &mut Scenario| {
         it.policy.kill_after = SECOND * 3;
         it.policy.may_outlast_lease = true;
