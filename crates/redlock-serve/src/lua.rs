@@ -104,6 +104,8 @@ impl CompiledScript {
         };
         redis.raw_set("sha1hex", lua.create_function(hash)?)?;
         lua.globals().raw_set("redis", &redis)?;
+        // Valkey's name for the same table.
+        lua.globals().raw_set("server", &redis)?;
         lua.load(SANDBOX_PRELUDE).exec()?;
         let script = lua
             .load(without_shebang(script))

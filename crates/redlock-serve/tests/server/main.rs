@@ -300,6 +300,8 @@ fn ifeq_commands_extend_or_release_a_lock_only_if_its_value_matches() {
         b: DELEX k IFEQ a => :1
         a: SET k a NX PX 10000 => +OK
         b: DELIFEQ k a => :1
+        a: SET k a NX PX 10000 => +OK
+        b: EVAL 'return server.call([[del]], KEYS[1])' 1 k => :1
         a: EXISTS k => :0";
     play(&mut [scene.client(), scene.client()], conversation);
 }
