@@ -65,3 +65,14 @@ fn an_unknown_key_is_refused_even_if_it_is_null() {
         assert!(error.to_string().starts_with(&expected), "{error}");
     }
 }
+
+#[test]
+fn a_retry_setting_that_the_strategy_does_not_use_is_refused() {
+    let text = r#"{"nodes": ["redis://a"], "retry": {"attempts": 3}}"#;
+    let builder = serde_json::from_str::<RedlockBuilder>(text).unwrap();
+    let errors = builder.clone().settings().unwrap_err();
+    assert_eq!(errors[0].setting(), "retry.attempts");
+    let fixed = builder.clone().flag("--set", "retry.strategy", "fixed");
+    assert!(fixed.settings().is_ok());
+    assert!(builder.retry(crate::Retry::default()).settings().is_ok());
+}
