@@ -1,10 +1,11 @@
-//! The rule by which clients of version 0.1.5 read a closed change. The tests use it as a lower
-//! bound for today's refusals.
+//! A lower bound for the refusals, which judges each closed change by itself. Such a change *plainly
+//! retires* a list that intersects the former list, is not the new one, and does not reliably
+//! intersect the new one.
 
-use super::Membership;
+use super::super::Membership;
 use crate::NodeView;
 
-/// Returns the recorded changes by which a client of version 0.1.5 finds itself retired in `view`.
+/// Returns the recorded changes that plainly retire the client's list in `view`.
 pub(super) fn retiring_changes(view: &NodeView) -> Vec<Membership> {
     let membership = &view.announced_membership;
     let retiring = view.record.memberships.iter().filter(|(change, used)| {
