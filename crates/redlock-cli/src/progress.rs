@@ -16,7 +16,9 @@ pub(crate) async fn show_bar_for(duration: Duration, report: Report, done: impl 
         Report::Speaking => ProgressBar::new(duration.as_millis() as u64),
         Report::Quiet => ProgressBar::hidden(),
     };
-    let style = ProgressStyle::with_template("[{bar:30}] {wide_msg}");
+    // The carriage return keeps the echo of Ctrl-C on this line. At the right edge, it would move the
+    // cursor to the next line, and the bar could not be cleared.
+    let style = ProgressStyle::with_template("[{bar:30}] {wide_msg}\r");
     bar.set_style(style.expect("a valid template").progress_chars("= "));
     let began = clock::now();
     let mut elapsed = Duration::ZERO;
