@@ -1,0 +1,87 @@
+//! The queries that tell whether a lock has a holder, or a semaphore a free permit.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+
+use super::{Inspection, LockState};
+use crate::error::NodeFailure;
+use crate::group::NodeGroup;
+use crate::node::inspect_slots;
+use crate::protocol::Occupancy;
+use crate::types::{Claim, Resource};
+
+impl NodeGroup {
+    /// Whether any key of a claim is held or, for a semaphore, whether all its permits are held.
+    pub(crate) async fn query_occupancy(&self, claim: &Claim) -> Occupancy {
+        let limit = self.settings.node_timeout();
+        let keys = claim.resources().iter();
+        let parts = join_all(keys.map(|key| self.query_key(key, limit))).await;
+        parts.into_iter().max().unwrap_or(Occupancy::Unknown)
+    }
+
+    /// Whether one resource is held; `Unknown` after `limit`.
+    pub(crate) async fn query_key(&self, key: &Resource, limit: Duration) -> Occupancy {
+        let reading = tokio::time::timeout(limit, self.read_occupancy(key));
+        reading.await.unwrap_or(Occupancy::Unknown)
+    }
+
+    /// Like [`query_key`](Self::query_key), without a time limit.
+    pub(crate) async fn read_occupancy(&self, key: &Resource) -> Occupancy {
+        let limit = self.settings.node_timeout();
+        if key.slot_keys().len() > 0 {
+            return self.query_slots(key, limit).await;
+        }
+        let claim = Claim::Exclusive { key: key.clone() };
+        occupancy_of(&self.read_lock_state(claim, limit).await)
+    }
+
+    /// Reads all slots with one command on each node, and returns as soon as the replies decide.
+    async fn query_slots(&self, semaphore: &Resource, limit: Duration) -> Occupancy {
+        let command = inspect_slots(semaphore);
+        let mut answers = FuturesUnordered::new();
+        let mut silent = Vec::new();
+        for (node, link) in self.node_ids().zip(self.links()) {
+            let failure = match link {
+                Ok(link) => {
+                    let command = command.clone();
+                    answers.push(async move { (node, link.mux.send(command).await) });
+                    NodeFailure::NoAnswer { after: limit }
+                }
+                Err(failure) => failure,
+            };
+            silent.push(self.build_node_inspection(node, Err(failure)));
+        }
+        let active_quorums = self.tracker.snapshot().active_quorums();
+        let inspect = |number| {
+            let claim = Claim::slot(semaphore, number);
+            Inspection::new(
+                claim,
+                self.settings.quorum,
+                active_quorums.clone(),
+                silent.clone(),
+            )
+        };
+        let mut slots: Vec<_> = (0..semaphore.slot_keys().len()).map(inspect).collect();
+        while let Some((node, answer)) = answers.next().await {
+            for (slot, seen) in slots.iter_mut().zip(answer.unwrap_or_default()) {
+                slot.nodes[node.0] = self.build_node_inspection(node, Ok(seen));
+            }
+            let least = slots.iter().map(|slot| occupancy_of(&slot.state())).min();
+            if let Some(occupancy @ (Occupancy::Free | Occupancy::Held)) = least {
+                return occupancy;
+            }
+        }
+        Occupancy::Unknown
+    }
+}
+
+fn occupancy_of(state: &LockState) -> Occupancy {
+    match state {
+        LockState::Held(_) | LockState::HeldByReaders(_) => Occupancy::Held,
+        LockState::Unknown => Occupancy::Unknown,
+        LockState::NotHeld => Occupancy::Free,
+    }
+}
