@@ -4,6 +4,7 @@ mod campaign;
 mod election;
 mod future;
 mod guard;
+mod holder_query;
 mod label;
 mod leader;
 mod lease;
