@@ -84,6 +84,9 @@ pub(crate) enum Fault {
     /// A try gives up without asking the queue node if the lock is marked as wanted, so clients
     /// that were refused once stay refused.
     MarkRefusesTry,
+    /// Only one try of a client at a time uses what the dealer has dealt, so simultaneous tries for
+    /// permits or read locks refuse each other.
+    DealtOneAtATime,
 }
 
 #[cfg(all(redlock_planted, not(debug_assertions)))]
@@ -119,7 +122,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 32] = [
+    pub(crate) const ALL: [Self; 33] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -152,5 +155,6 @@ impl Fault {
         Self::LostNotification,
         Self::DeadEntriesCount,
         Self::MarkRefusesTry,
+        Self::DealtOneAtATime,
     ];
 }

@@ -1,14 +1,20 @@
-//! The oracle for refusals. With healthy nodes and no waiter, one of the simultaneous tries of all
-//! clients must get a free mutex.
-//!
-//! Read locks and permits are not judged. Once such a lock has been contended, simultaneous tries
-//! can give way to each other, which keeps a flood of them from overloading the nodes.
+//! The oracle for refusals. With healthy nodes and no waiter, the simultaneous tries of all clients
+//! must get all that is free: a mutex for one of them, each permit of a semaphore, and a read lock for
+//! each.
 
 use std::sync::Mutex;
 
-/// How often the clients try. Each round leaves refused clients behind, which remember in the next
-/// round that the lock was wanted.
-pub(super) const ROUNDS: usize = 2;
+use super::locks::LockKind;
+
+/// What the clients try for in each round. A round leaves refused clients behind, which remember in
+/// the next round that the lock was wanted. The readers use the name of the mutex.
+pub(super) const ROUNDS: [LockKind; 5] = [
+    LockKind::Mutex,
+    LockKind::Mutex,
+    LockKind::Reader,
+    LockKind::Permit,
+    LockKind::Permit,
+];
 
 #[derive(Default)]
 pub(super) struct RefusalOracle(Mutex<Tally>);
@@ -29,9 +35,11 @@ impl RefusalOracle {
     }
 
     /// Ends a round of tries. Returns the violation, if there is one.
-    pub(super) fn end_round(&self) -> Option<String> {
+    pub(super) fn end_round(&self, kind: LockKind) -> Option<String> {
         let Tally { tries, granted } = std::mem::take(&mut *self.0.lock().unwrap());
-        (granted == 0)
-            .then(|| format!("none of {tries} tries got a free mutex, although nobody waited"))
+        let free = kind.holders_max().min(tries);
+        (granted < free).then(|| {
+            format!("{tries} tries got {granted} of {free} free locks ({kind:?}), although nobody waited")
+        })
     }
 }
