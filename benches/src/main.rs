@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
 mod batch;
+mod holders;
 mod plan;
 mod plot;
 mod report;
@@ -36,13 +37,13 @@ use testbed::{Runtimes, Testbed};
 #[derive(Parser)]
 #[command(version, about)]
 struct Options {
-    /// Total duration of the measurement
+    /// Total duration of the measurement, without the three minutes of the section holders
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=36_000))]
     seconds: u64,
     /// Seed for the order of the batches
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Measure only this section: tasks, replay, nodes, links, faults, guards or kinds
+    /// Measure only this section: tasks, replay, nodes, links, faults, guards, kinds or holders
     #[arg(long, value_name = "SECTION")]
     only: Option<String>,
     /// Directory for the tables, the charts and results.json
@@ -80,7 +81,11 @@ async fn measure(options: &Options, runtimes: &Runtimes) -> Result<ExitCode, Err
     if let Some(only) = &options.only {
         sections.retain(|section| section.name == only);
     }
-    if sections.is_empty() {
+    let has_holders = options
+        .only
+        .as_ref()
+        .is_none_or(|only| only == holders::NAME);
+    if sections.is_empty() && !has_holders {
         return Err("--only: no such section".into());
     }
     // Divide the time so that all sections get about the same number of rounds.
@@ -96,12 +101,17 @@ async fn measure(options: &Options, runtimes: &Runtimes) -> Result<ExitCode, Err
         records.extend(measured.await?);
     }
     eprintln!();
+    let holders = if has_holders {
+        Some(holders::measure().await?)
+    } else {
+        None
+    };
 
     let mut targets = targets::evaluate_targets(&records);
     if options.only.is_some() {
         targets.retain(Target::is_measured);
     }
-    let text = write(options, runtimes, &sections, &records, &targets)?;
+    let text = write(options, runtimes, &sections, &records, holders, &targets)?;
     print!("{text}");
     eprintln!("\nwritten to {}", options.out.display());
     let is_missed = options.check && !targets.iter().all(Target::is_met);
@@ -115,6 +125,7 @@ fn write(
     runtimes: &Runtimes,
     sections: &[Section],
     records: &[Record],
+    holders: Option<String>,
     targets: &[Target],
 ) -> Result<String, Error> {
     let out = &options.out;
@@ -137,6 +148,10 @@ fn write(
         figures.insert(name, rows.iter().map(Row::json).collect::<Vec<_>>());
         rows.retain(|row| is_in_summary(name, row.cell));
         fs::write(out.join(format!("{name}.md")), results_table(&rows))?;
+    }
+    if let Some(table) = holders {
+        text += &format!("\n## {}\n\n{table}", holders::TITLE);
+        fs::write(out.join(holders::NAME).with_extension("md"), table)?;
     }
     let cells = targets.iter().map(Target::cells).collect();
     let table = markdown(&Target::HEAD, cells);

@@ -68,20 +68,8 @@ struct NodeUsage {
 impl Testbed {
     /// Starts the nodes for a condition. The condition's fault is applied later, by `break_nodes`.
     pub(crate) fn start(condition: Condition, runtimes: &Runtimes) -> Result<Self, Error> {
-        let cluster = LocalCluster::builder()
-            .nodes(condition.nodes)
-            .durability(Durability::Volatile)
-            .start()?;
-        let nodes = Linked::new(cluster, 1)?;
-        let link = Link::Slow {
-            latency: condition.round_trip / 2,
-            jitter: Duration::ZERO,
-        };
-        for node in 0..condition.nodes {
-            nodes.set_link(Clients::All, node, link);
-        }
         Ok(Self {
-            nodes,
+            nodes: start_nodes(condition)?,
             condition,
             runtimes: runtimes.clone(),
             connected: BTreeMap::new(),
@@ -98,11 +86,7 @@ impl Testbed {
             side,
         };
         if !self.connected.contains_key(&connection) {
-            let urls = if condition.round_trip.is_zero() {
-                self.cluster().urls()
-            } else {
-                self.nodes.urls(0)
-            };
+            let urls = urls(&self.nodes, condition.round_trip);
             let connect = async move { side.connect(&urls, Redlock::builder()).await };
             let locker = runtime.spawn(connect).await??;
             self.connected.insert(connection, locker);
@@ -196,5 +180,31 @@ impl Testbed {
 
     fn cluster(&self) -> &LocalCluster {
         self.nodes.nodes()
+    }
+}
+
+/// Starts the nodes of a condition, and the links that delay their traffic.
+pub(crate) fn start_nodes(condition: Condition) -> Result<Linked<LocalCluster>, Error> {
+    let cluster = LocalCluster::builder()
+        .nodes(condition.nodes)
+        .durability(Durability::Volatile)
+        .start()?;
+    let nodes = Linked::new(cluster, 1)?;
+    let link = Link::Slow {
+        latency: condition.round_trip / 2,
+        jitter: Duration::ZERO,
+    };
+    for node in 0..condition.nodes {
+        nodes.set_link(Clients::All, node, link);
+    }
+    Ok(nodes)
+}
+
+/// Returns the addresses at which clients reach the nodes: without the links if these add no delay.
+pub(crate) fn urls(nodes: &Linked<LocalCluster>, round_trip: Duration) -> Vec<String> {
+    if round_trip.is_zero() {
+        nodes.nodes().urls()
+    } else {
+        nodes.urls(0)
     }
 }

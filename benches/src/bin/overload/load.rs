@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use redlock_bench::sides::Locker;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use redlock_bench::spawn_at_rate;
+use tokio::time::Instant;
 
 /// A request that has ended. Its times count from the start of the load.
 pub(crate) struct Request {
@@ -22,31 +22,22 @@ pub(crate) fn unique_name() -> String {
     format!("bench:{:09}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Starts `rate` cycles per second for the time `lasts`, with the `lockers` in turn. Each cycle
-/// locks `name`, or else a name of its own. Returns the requests that have ended in that time.
-pub(crate) async fn offer(
-    lockers: &[Locker],
-    name: Option<&str>,
-    rate: f64,
-    lasts: Duration,
-) -> Vec<Request> {
+/// Starts `rate` cycles per second for the time `lasts`, each with a name of its own. Returns the
+/// requests that have ended in that time.
+pub(crate) async fn offer(locker: &Locker, rate: f64, lasts: Duration) -> Vec<Request> {
     let start = Instant::now();
-    let arrivals = (0_u32..).map(|number| Duration::from_secs_f64(f64::from(number) / rate));
-    let arrivals = arrivals.take_while(|began| *began < lasts);
-    let mut cycles = JoinSet::new();
-    for (began, locker) in arrivals.zip(lockers.iter().cycle()) {
-        sleep_until(start + began).await;
+    let cycles = spawn_at_rate(rate, lasts, |_, began| {
         let locker = locker.clone();
-        let name = name.map_or_else(unique_name, str::to_owned);
-        cycles.spawn(async move {
-            let is_served = locker.cycle(&name).await.is_ok();
+        async move {
+            let is_served = locker.cycle(&unique_name()).await.is_ok();
             Request {
                 began,
                 ended: start.elapsed(),
                 is_served,
             }
-        });
-    }
+        }
+    });
+    let mut cycles = cycles.await;
     let ended = std::iter::from_fn(|| cycles.try_join_next());
     ended.filter_map(Result::ok).collect()
 }

@@ -5,15 +5,13 @@
 //!
 //! - Nodes of limited capacity get between 0.5 and 10 times the load that they can serve.
 //! - The same nodes pause for three seconds, under a third of that load.
-//! - Eight clients request read locks of one name, with and without fencing tokens.
 //!
-//! The program prints Markdown tables, and writes them and a chart into the directory `--out`.
+//! The program prints a Markdown table, and writes it and a chart into the directory `--out`.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 
 mod chart;
 mod load;
-mod shared_name;
 mod slow_nodes;
 
 use std::path::PathBuf;
@@ -47,7 +45,7 @@ const PAUSE_RUN_SECONDS: u32 = 15;
 /// Measures locking under a load that keeps arriving, whether or not it is served.
 #[derive(Parser)]
 struct Options {
-    /// The directory for the tables and the chart
+    /// The directory for the table and the chart
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
 }
@@ -72,14 +70,11 @@ async fn main() -> Result<(), Error> {
     let cluster = builder.durability(Durability::Volatile).start()?;
     // The sides share only the servers, which are almost idle behind their proxies.
     let results = try_join_all(SIDES.map(|side| measure(&cluster, side))).await?;
-    eprintln!("read locks of one name");
-    let readers = shared_name::measure(cluster).await?;
     std::fs::create_dir_all(&options.out)?;
     std::fs::write(options.out.join("overload.svg"), chart::draw(&results))?;
-    for (name, table) in [("overload", table(&results)), ("readers", readers)] {
-        println!("{table}");
-        std::fs::write(options.out.join(name).with_extension("md"), table)?;
-    }
+    let table = table(&results);
+    println!("{table}");
+    std::fs::write(options.out.join("overload").with_extension("md"), table)?;
     Ok(())
 }
 
@@ -91,7 +86,7 @@ async fn measure(cluster: &LocalCluster, side: Side) -> Result<Results, Error> {
     for load in LOADS {
         eprintln!("{side}: {load} times {capacity:.0} cycles per second");
         let (_nodes, locker) = connect(cluster, side, PATIENCE / 2).await?;
-        let mut requests = offer(&[locker], None, capacity * load, SECOND * LOAD_SECONDS).await;
+        let mut requests = offer(&locker, capacity * load, SECOND * LOAD_SECONDS).await;
         requests.retain(|request| request.ended - request.began <= PATIENCE);
         let measured = LOAD_SECONDS - MEASURED_SECONDS..LOAD_SECONDS;
         goodput.push(per_second(&requests, measured) / capacity);
@@ -103,8 +98,7 @@ async fn measure(cluster: &LocalCluster, side: Side) -> Result<Results, Error> {
         tokio::time::sleep(SECOND * PAUSE[0]).await;
         nodes.pause(SECOND * (PAUSE[1] - PAUSE[0]));
     };
-    let lockers = [locker];
-    let offering = offer(&lockers, None, capacity / 3.0, SECOND * PAUSE_RUN_SECONDS);
+    let offering = offer(&locker, capacity / 3.0, SECOND * PAUSE_RUN_SECONDS);
     let (requests, ()) = join(offering, pausing).await;
     let rate_in = |second| per_second(&requests, second..second + 1) / capacity;
     let failed = requests.iter().filter(|request| !request.is_served).count();
