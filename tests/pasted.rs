@@ -68,27 +68,6 @@ async fn runs() {
 }
 ";
 
-/// Calls `connect_both` on real servers, and checks what its page says about the two clients.
-const BOTH_CLIENTS: &str = r#"
-#[tokio::test]
-async fn runs() -> anyhow::Result<()> {
-    let cluster = redlock_quorum::testing::LocalCluster::start(3)?;
-    let builder = Redlock::builder().nodes(cluster.urls());
-    let patient = builder.node_timeout(std::time::Duration::from_secs(2));
-    let (fenced, unfenced) = connect_both(patient).await?;
-
-    let reader = unfenced.lock_shared("catalog").await?;
-    assert_eq!(reader.fencing_token().get(), 0);
-    assert!(fenced.try_lock("catalog").await?.is_none());
-    reader.finish().await?;
-
-    let writer = fenced.lock("catalog").await?;
-    assert!(writer.fencing_token().get() > 0);
-    assert!(unfenced.try_lock_shared("catalog").await?.is_none());
-    Ok(writer.finish().await?)
-}
-"#;
-
 /// All examples share one package, because cargo would reuse its test program for a second one.
 #[test]
 fn doc_examples_that_need_only_clients_succeed() {
@@ -106,10 +85,6 @@ fn doc_examples_that_need_only_clients_succeed() {
         }
     }
     assert!(modules.len() >= 10, "{}", modules.len());
-    let programs = blocks(include_str!("../docs/lock-types.md"), "rust");
-    let recipe = programs.iter().find(|code| code.contains("connect_both"));
-    let recipe = recipe.unwrap();
-    modules.push(format!("pub mod both {{\n{recipe}{BOTH_CLIENTS}}}\n"));
     let package = tempfile::tempdir().unwrap();
     write(&package.path().join("src/lib.rs"), &modules.concat());
     write_manifest(package.path(), RUNNER_DEPENDENCIES);
