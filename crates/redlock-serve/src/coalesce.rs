@@ -22,50 +22,9 @@ pub(crate) struct AttemptQueue {
     pub(crate) last_outcome: tokio::sync::Mutex<Option<AttemptOutcome>>,
     /// When a client of this server last released the lock.
     released: Mutex<Option<Instant>>,
-    /// How many attempts are running or waiting for each value.
-    pending_values: Mutex<HashMap<Vec<u8>, usize>>,
-}
-
-/// Marks an attempt as pending until it is dropped.
-pub(crate) struct PendingAttempt<'a> {
-    queue: &'a AttemptQueue,
-    value: &'a [u8],
-}
-
-impl Drop for PendingAttempt<'_> {
-    fn drop(&mut self) {
-        let mut values = self.queue.lock_pending_values();
-        match values.get_mut(self.value) {
-            Some(count) if *count > 1 => *count -= 1,
-            Some(_) | None => drop(values.remove(self.value)),
-        }
-    }
 }
 
 impl AttemptQueue {
-    /// The caller must queue for `last_outcome` before its next `.await`.
-    pub(crate) fn begin_attempt<'a>(&'a self, value: &'a [u8]) -> PendingAttempt<'a> {
-        *self
-            .lock_pending_values()
-            .entry(value.to_vec())
-            .or_default() += 1;
-        PendingAttempt { queue: self, value }
-    }
-
-    /// Waits until the attempts with this value that have begun are over. Cancel safe.
-    pub(crate) async fn wait_for_attempts(&self, value: &[u8]) {
-        let is_pending = self.lock_pending_values().contains_key(value);
-        if is_pending {
-            // The mutex is fair, so later attempts cannot delay us.
-            drop(self.last_outcome.lock().await);
-        }
-    }
-
-    fn lock_pending_values(&self) -> MutexGuard<'_, HashMap<Vec<u8>, usize>> {
-        let values = self.pending_values.lock();
-        values.unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn record_release(&self, now: Instant) {
         *self.lock_release_time() = Some(now);
     }
