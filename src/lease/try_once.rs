@@ -97,6 +97,10 @@ pub(crate) async fn try_once(
 }
 
 /// Classifies a failed attempt for the state machine of its deal.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "no other error says anything about the deal"
+)]
 fn classify_failure(failure: &AttemptFailure, dealer: Option<NodeId>) -> DealEnd {
     match &failure.error {
         LockError::Contended { votes, .. }

@@ -299,7 +299,7 @@ impl SupervisorModel {
     fn take(&self, world: &mut World, step: Step) -> Option<()> {
         match step {
             Step::ToolReceives | Step::ToolSeesSignal | Step::ToolWakes => {
-                self.run_tool(world, step)
+                self.run_tool(world, step);
             }
             Step::GuardianActs => self.run_guardian(world),
             Step::Exit(index) => {
