@@ -61,13 +61,11 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Returns the holds of the recovery period that are long enough for a deadlock. A leader is in
-    /// none, because its candidates always wait.
+    /// Returns the holds of the recovery period that are long enough for a deadlock.
     fn long_holds(&self) -> Vec<&'a ObservedHold> {
         let holds = self.log.service.locks.holds().iter();
         holds
             .filter(|hold| hold.orphaned_at.is_none() && self.judged_length(hold) >= DEADLOCK_MIN)
-            .filter(|hold| !self.group(hold).is_election())
             .filter(|hold| self.was_lock_available(&(hold.from..hold.until)))
             .collect()
     }
@@ -104,7 +102,12 @@ impl<'a> Recovery<'a> {
     fn is_overlong(&self, hold: &ObservedHold, awaited: &ObservedHold) -> bool {
         let length = self.judged_length(hold);
         let group = self.group(hold);
-        let brief = percentile(group.lengths(self.log), 25).filter(|_| group.is_steady());
+        // A leader or a daemon may keep its lock while others wait to take over. Only a release
+        // suggests that a timeout has ended its own wait.
+        if !hold.is_released && !group.is_steady() {
+            return false;
+        }
+        let brief = percentile(group.lengths(self.log), 25).filter(|_| group.is_repeated());
         if brief.is_some_and(|brief| length >= brief * DEADLOCK_FACTOR) {
             return true;
         }
