@@ -17,6 +17,16 @@ use crate::protocol::{LeaveOutcome, LeaveState, LeaveStep, NodeSet, Vote};
 use crate::types::{EndedLabel, KeySet, LeaderLabel, LockValue, Moment, Token, Ttl};
 use crate::wait::NotifyTargets;
 
+/// What the keys of a lock that is left stand for.
+#[derive(Clone, Copy)]
+pub(crate) enum LeftFor {
+    /// Work that has been done. Each key can prevent a repetition, so it stays even without a quorum.
+    FinishedWork { exit_code: Option<u8> },
+    /// Work that begins only if a quorum keeps the keys. Otherwise they are released, because one of
+    /// them would make other clients skip the work too.
+    ClaimedWork,
+}
+
 impl SharedLease {
     /// Ends the lease, but keeps the lock taken until `at_least` after its acquisition. The keys
     /// stay on the nodes and expire at that time.
@@ -27,7 +37,7 @@ impl SharedLease {
     pub(crate) async fn leave_to_expire(
         &self,
         at_least: Duration,
-        exit_code: Option<u8>,
+        purpose: LeftFor,
     ) -> Result<(), ExtendError> {
         let nodes = &self.coordinator.nodes;
         let claim = self.claim();
@@ -58,7 +68,10 @@ impl SharedLease {
             settings.node_timeout(),
             now,
         );
-        let ended = self.ended_token(exit_code);
+        let ended = self.ended_token(match purpose {
+            LeftFor::FinishedWork { exit_code } => exit_code,
+            LeftFor::ClaimedWork => None,
+        });
         let round = self.coordinator.restores.begin_round(claim, &ended, expiry);
         let (outcome, fanout) = self.set_final_expiry(state, &ended, now).await;
         match outcome {
@@ -76,6 +89,9 @@ impl SharedLease {
                 Err(extend_error(nodes, claim, None, fanout.votes))
             }
             LeaveOutcome::Unconfirmed => {
+                if let LeftFor::ClaimedWork = purpose {
+                    self.release_remaining_keys(&ended);
+                }
                 let left = nodes.now().until(deadline);
                 Err(extend_error(nodes, claim, Some(left), fanout.votes))
             }

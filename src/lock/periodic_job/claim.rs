@@ -8,7 +8,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::PeriodicJob;
 use crate::config::ensure_in_range;
 use crate::error::{LockError, NodeFailure, NodeVote, SettingsError, TickError};
-use crate::lease::Cutoff;
+use crate::lease::{Cutoff, LeftFor};
 use crate::lock::guard::{Guard, LEAVE_DURATION_MAX};
 use crate::lock::options::LockOptions;
 use crate::protocol::TickTerms;
@@ -98,7 +98,10 @@ impl PeriodicJob {
         if self.has_earlier_claim(&claim, since_1970).await {
             return Ok(None);
         }
-        claim.leave(claim_time).await?;
+        let left = claim
+            .lease
+            .leave_to_expire(claim_time, LeftFor::ClaimedWork);
+        left.await?;
         Ok(Some(ClaimedTick {
             time: tick,
             _in_progress: in_progress,

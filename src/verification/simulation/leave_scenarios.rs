@@ -1,12 +1,13 @@
 //! Scenarios in which a job ends, and calls `leave`, while the nodes are away.
 
-use std::time::Duration;
+use std::convert::Infallible;
+use std::time::{Duration, UNIX_EPOCH};
 
 use redlock_sim::{Data, Persistence};
 use tokio::time::sleep;
 
 use super::fleet_scenarios::Fleet;
-use crate::{ExtendError, Guard, Redlock};
+use crate::{ExtendError, Guard, Redlock, TickOutcome};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// How long the locks are left: five times the default TTL.
@@ -130,4 +131,33 @@ async fn leave_releases_the_lock_if_the_minimum_hold_time_ends_during_an_outage(
     assert_eq!(left, Ok(()));
     sleep(SECOND * 4).await;
     assert_eq!(nodes_with_key(&fleet, "job"), 0);
+}
+
+/// The bug: a replica lost its quorum in the middle of a claim, and gave the tick up. The remaining
+/// node kept the claim, so that the other replicas skipped the tick after the outage.
+#[tokio::test(start_paused = true)]
+async fn a_tick_whose_claim_has_failed_is_left_to_other_replicas() {
+    let (fleet, redlock) = durable_fleet().await;
+    let other = fleet.connect(1).await;
+    let now_ms = redlock.coordinator.nodes.env.wall_micros() / 1000;
+    let tick = UNIX_EPOCH + Duration::from_millis(now_ms);
+    let run = async |redlock: &Redlock| {
+        let job = redlock.periodic_job("report").unwrap();
+        job.run_once(tick, async |_, _| Ok::<_, Infallible>(()))
+            .await
+    };
+    let servers = fleet.network.servers();
+    // The search for an earlier claim waits for this node, and the second one fails meanwhile.
+    servers[2].set_paused(true);
+    let outage = async {
+        sleep(SECOND / 10).await;
+        servers[1].crash();
+        sleep(SECOND * 13).await;
+        servers[1].restart(Data::Kept);
+        servers[2].set_paused(false);
+        sleep(SECOND * 5).await;
+    };
+    let (failed, ()) = tokio::join!(biased; run(&redlock), outage);
+    assert!(failed.is_err(), "{failed:?}");
+    assert_eq!(run(&other).await, Ok(TickOutcome::Ran(())));
 }
