@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redlock_proto::types::{INTERNAL_PREFIX, parse_slot_key};
+use redlock_proto::types::{INTERNAL_PREFIX, KeyPrefix, name_of_semaphore_key, parse_slot_key};
 
 use super::hold::Waiter;
 
@@ -77,6 +77,7 @@ pub(super) fn parse_wait<'a>(words: &[&'a str]) -> Option<(&'a str, Waiter)> {
         return None;
     };
     let (purpose, lock) = key.strip_prefix(INTERNAL_PREFIX)?.split_once(':')?;
+    let lock = name_of_semaphore_key(lock, &KeyPrefix::default()).unwrap_or(lock);
     match (*name, purpose, arguments) {
         // A waiter registers with each poll. With the option `XX`, a release notifies a waiter.
         ("ZADD", "queue", [_, _]) => Some((lock, Waiter::Unknown)),
