@@ -93,15 +93,15 @@ impl PeriodicJob {
         };
         // This process may have been paused until another replica's claim had expired.
         self.ensure_in_time(since_1970)?;
-        // After that check, or a slow node would make the tick too late, although the other replicas
-        // have skipped it.
-        if self.has_earlier_claim(&claim, since_1970).await {
-            return Ok(None);
-        }
         let left = claim
             .lease
             .leave_to_expire(claim_time, LeftFor::ClaimedWork);
         left.await?;
+        // The search waits for slow nodes, and the other replicas have skipped the tick by now. So it
+        // comes last, where neither its duration nor an outage can cost the tick.
+        if self.has_earlier_claim(&claim, since_1970).await {
+            return Ok(None);
+        }
         Ok(Some(ClaimedTick {
             time: tick,
             _in_progress: in_progress,
@@ -143,7 +143,8 @@ impl PeriodicJob {
     async fn has_earlier_claim(&self, claim: &Guard, tick: Duration) -> bool {
         let nodes = &self.options.coordinator.nodes;
         let key = claim.lease.claim().first_resource();
-        let is_claimed = nodes.finished_work_left(key, Duration::MAX).await.is_some();
+        let left = nodes.finished_work_left(key, Duration::MAX, Some(claim.lease.token()));
+        let is_claimed = left.await.is_some();
         if is_claimed {
             // A replica that got no quorum for its claim has not run the job.
             tracing::warn!(

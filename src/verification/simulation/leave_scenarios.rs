@@ -1,7 +1,7 @@
 //! Scenarios in which a job ends, and calls `leave`, while the nodes are away.
 
 use std::convert::Infallible;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redlock_sim::{Data, Persistence};
 use tokio::time::sleep;
@@ -133,31 +133,45 @@ async fn leave_releases_the_lock_if_the_minimum_hold_time_ends_during_an_outage(
     assert_eq!(nodes_with_key(&fleet, "job"), 0);
 }
 
-/// The bug: a replica lost its quorum in the middle of a claim, and gave the tick up. The remaining
-/// node kept the claim, so that the other replicas skipped the tick after the outage.
-#[tokio::test(start_paused = true)]
-async fn a_tick_whose_claim_has_failed_is_left_to_other_replicas() {
+async fn run_tick(redlock: &Redlock, tick: SystemTime) -> Option<TickOutcome<()>> {
+    let job = redlock.periodic_job("report").unwrap();
+    let run = job.run_once(tick, async |_, _| Ok::<_, Infallible>(()));
+    run.await.ok()
+}
+
+/// Lets a replica run a tick beside a hung node, while another node hangs too, from `after` the tick
+/// until the claim's lock has expired. Returns its outcome, and that of a replica that comes later.
+async fn tick_during_outage(after: Duration) -> [Option<TickOutcome<()>>; 2] {
     let (fleet, redlock) = durable_fleet().await;
     let other = fleet.connect(1).await;
+    let route = fleet.network.route((0, 1));
+    route.modify(|route| route.extra_reply_delay = SECOND / 20);
     let now_ms = redlock.coordinator.nodes.env.wall_micros() / 1000;
     let tick = UNIX_EPOCH + Duration::from_millis(now_ms);
-    let run = async |redlock: &Redlock| {
-        let job = redlock.periodic_job("report").unwrap();
-        job.run_once(tick, async |_, _| Ok::<_, Infallible>(()))
-            .await
-    };
     let servers = fleet.network.servers();
-    // The search for an earlier claim waits for this node, and the second one fails meanwhile.
     servers[2].set_paused(true);
     let outage = async {
-        sleep(SECOND / 10).await;
-        servers[1].crash();
+        sleep(after).await;
+        servers[1].set_paused(true);
         sleep(SECOND * 13).await;
-        servers[1].restart(Data::Kept);
-        servers[2].set_paused(false);
+        servers.iter().for_each(|server| server.set_paused(false));
         sleep(SECOND * 5).await;
     };
-    let (failed, ()) = tokio::join!(biased; run(&redlock), outage);
-    assert!(failed.is_err(), "{failed:?}");
-    assert_eq!(run(&other).await, Ok(TickOutcome::Ran(())));
+    let (first, ()) = tokio::join!(biased; run_tick(&redlock, tick), outage);
+    [first, run_tick(&other, tick).await]
+}
+
+/// The bug: the remaining node kept the unconfirmed claim, so that the other replica skipped the tick.
+#[tokio::test(start_paused = true)]
+async fn a_tick_whose_claim_has_failed_is_left_to_other_replicas() {
+    let outcomes = tick_during_outage(SECOND / 40).await;
+    assert_eq!(outcomes, [None, Some(TickOutcome::Ran(()))]);
+}
+
+/// The bug: the claim was confirmed only after the search, which waits for the hung node.
+#[tokio::test(start_paused = true)]
+async fn an_outage_during_the_search_for_an_earlier_claim_only_delays_the_tick() {
+    let outcomes = tick_during_outage(SECOND / 5).await;
+    let expected = [TickOutcome::Ran(()), TickOutcome::AlreadyClaimed];
+    assert_eq!(outcomes, expected.map(Some));
 }
