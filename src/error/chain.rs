@@ -9,8 +9,8 @@ use std::sync::Arc;
 pub(super) fn downcast<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
     error
         .downcast_ref()
-        .or_else(|| error.downcast_ref().map(Box::as_ref))
-        .or_else(|| error.downcast_ref().map(Arc::as_ref))
+        .or_else(|| error.downcast_ref().map(Box::<E>::as_ref))
+        .or_else(|| error.downcast_ref().map(Arc::<E>::as_ref))
 }
 
 /// Returns the error that `error` contains, or else its source.
