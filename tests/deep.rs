@@ -1,7 +1,6 @@
 //! The verdicts of `scripts/deep.sh`, in a copy whose parts only run a script of the test.
 
 #![cfg(unix)]
-#![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 use std::fs;
 use std::path::Path;

@@ -24,9 +24,9 @@ pub(super) fn hgetall(state: &mut State, call: &CommandCall<'_>) -> Reply {
 
 pub(super) fn hset(state: &mut State, call: &CommandCall<'_>) -> Reply {
     modify_hash(state, call, |fields| {
-        let pairs = call.arguments[2..].chunks_exact(2);
-        let new = pairs.filter(|pair| {
-            let before = fields.insert(pair[0][..].into(), pair[1][..].into());
+        let (pairs, _) = call.arguments[2..].as_chunks();
+        let new = pairs.iter().filter(|[name, value]| {
+            let before = fields.insert(name[..].into(), value[..].into());
             before.is_none()
         });
         new.count()

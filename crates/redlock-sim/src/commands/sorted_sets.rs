@@ -12,11 +12,11 @@ pub(super) fn zadd(state: &mut State, call: &CommandCall<'_>) -> Reply {
     let options: Vec<String> = words.take_while(is_option).collect();
     let has = |option: &str| options.iter().any(|given| given == option);
     let mut scores = Vec::new();
-    for pair in call.arguments[2 + options.len()..].chunks_exact(2) {
-        let Some(score) = parse_score(&pair[0]) else {
+    for [score, member] in call.arguments[2 + options.len()..].as_chunks().0 {
+        let Some(score) = parse_score(score) else {
             return error_reply(NOT_A_FLOAT);
         };
-        scores.push((score, &pair[1]));
+        scores.push((score, member));
     }
     modify_sorted_set(state, call, |set| {
         let mut count = 0;

@@ -167,7 +167,7 @@ async fn accept_connections(listener: TcpListener, route: Route, link: watch::Re
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
         return;
     };
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         match listener.accept().await {
             Ok((client, peer)) => {
                 let random = Random::new(u64::from(peer.port()) << 32 | number);

@@ -43,10 +43,7 @@ pub(crate) fn python() -> Option<&'static Path> {
     python.as_deref()
 }
 
-#[expect(
-    clippy::explicit_write,
-    reason = "what is printed by macros is shown of failed tests only"
-)]
+/// Bypasses the printing macros, whose output is shown only for failed tests.
 pub(crate) fn say(text: &str) {
     writeln!(io::stderr(), "{text}").unwrap();
 }

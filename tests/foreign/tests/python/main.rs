@@ -6,8 +6,6 @@
 //! tests say so and leave these libraries out; `FOREIGN_CLIENTS=required` makes that a failure. `docs/key-formats.md` has
 //! the table of all implementations.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
-
 mod client;
 mod contend;
 mod environment;
