@@ -109,7 +109,8 @@ install() {
     prefix=$work/$1
     shift
     [ ! -f "$prefix/installed" ] || return 0
-    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@"
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" ||
+        missing "micromamba cannot install $1 from conda-forge"
     touch "$prefix/installed"
 }
 

@@ -13,8 +13,8 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
-      # A newer clippy has new lints, which must not fail an unrelated change.
-      - run: rustup toolchain install 1.95.0 --component clippy,rustfmt && rustup default 1.95.0
+      # The `rust-version` of Cargo.toml. A newer clippy has new lints, which must not fail an unrelated change.
+      - run: rustup toolchain install 1.100 --component clippy,rustfmt && rustup default 1.100
       # `make current-server` installs its Redis with micromamba.
       - uses: mamba-org/setup-micromamba@v2
       # The tests of sandboxes and host names need user namespaces, which Ubuntu 24.04 restricts.
@@ -30,12 +30,3 @@ jobs:
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test
-
-  minimum:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@v4
-      # The `rust-version` of Cargo.toml.
-      - run: rustup toolchain install 1.88.0 --profile minimal && rustup default 1.88.0
-      - run: cargo check --locked --all-features
