@@ -10,7 +10,6 @@
 //! example runs as one candidate until Ctrl-C; start several instances.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +72,7 @@ impl Candidate {
 
     /// The leader's work, which never finishes. When the leadership is lost, this future is dropped
     /// at its next await, and the work stops. For work that finishes, use `Election::lead`.
-    async fn lead(&self, term: u64) -> Infallible {
+    async fn lead(&self, term: u64) -> ! {
         self.report(CandidateEvent::Leads { term });
         loop {
             // ... a step of the work ...

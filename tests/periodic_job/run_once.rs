@@ -2,7 +2,6 @@
 //! accepts to stand for a clock that is behind.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redlock_quorum::TickOutcome::{AlreadyClaimed, Ran};
@@ -12,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{JOB, SECOND, millis};
 
-type TickResult = Result<TickOutcome<()>, TickError<Infallible>>;
+type TickResult = Result<TickOutcome<()>, TickError<!>>;
 
 pub(crate) async fn replica(cluster: &InProcessCluster) -> PeriodicJob {
     cluster.connect().await.periodic_job(JOB).unwrap()

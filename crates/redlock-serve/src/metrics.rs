@@ -1,7 +1,6 @@
 //! Prometheus metrics of the server and of the library's client, and the HTTP endpoint that exposes
 //! them.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
@@ -52,7 +51,7 @@ impl Page {
     }
 
     /// Serves the metrics page in response to every HTTP request, whatever its path.
-    pub async fn serve(self, listener: TcpListener) -> Infallible {
+    pub async fn serve(self, listener: TcpListener) -> ! {
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             tokio::select! {

@@ -1,6 +1,5 @@
 //! Scenarios in which a job ends, and calls `leave`, while the nodes are away.
 
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redlock_sim::{Data, Persistence};
@@ -135,7 +134,7 @@ async fn leave_releases_the_lock_if_the_minimum_hold_time_ends_during_an_outage(
 
 async fn run_tick(redlock: &Redlock, tick: SystemTime) -> Option<TickOutcome<()>> {
     let job = redlock.periodic_job("report").unwrap();
-    let run = job.run_once(tick, async |_, _| Ok::<_, Infallible>(()));
+    let run = job.run_once(tick, async |_, _| Ok::<_, !>(()));
     run.await.ok()
 }
 

@@ -6,7 +6,6 @@
 //! waiting for a second holder. For the same reason it reports a client that goes back to an older
 //! observation of a node, which can undo a quarantine.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use super::clients::World;
@@ -22,7 +21,7 @@ pub(super) async fn check_votes_continuously(
     world: &World,
     process: &Process,
     redlock: &Redlock,
-) -> Infallible {
+) -> ! {
     let nodes = &redlock.coordinator.nodes;
     let mut observed_at = Vec::new();
     loop {

@@ -1,6 +1,5 @@
 //! Scenarios in which connections stay open, but replies are slow or never arrive.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -236,6 +235,6 @@ async fn a_tick_that_was_claimed_in_time_runs_beside_a_hung_node() {
     fleet.network.servers()[2].set_paused(true);
     let now_ms = redlock.coordinator.nodes.env.wall_micros() / 1000;
     let tick = UNIX_EPOCH + Duration::from_millis(now_ms);
-    let run = job.run_once(tick, async |_, _| Ok::<_, Infallible>(()));
+    let run = job.run_once(tick, async |_, _| Ok::<_, !>(()));
     assert_eq!(run.await, Ok(TickOutcome::Ran(())));
 }

@@ -1,6 +1,5 @@
 //! Reaping of child processes, including adopted orphans.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -59,7 +58,7 @@ impl Reaper {
     }
 
     /// Reaps children, and never returns. Cancel safe.
-    pub async fn reap_forever(&mut self) -> Infallible {
+    pub async fn reap_forever(&mut self) -> ! {
         loop {
             while let Reaped::Ended(..) = Self::try_reap() {}
             self.wait_for_child_exit().await;

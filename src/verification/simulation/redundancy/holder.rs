@@ -1,6 +1,5 @@
 //! The ways in which a holder wins a lock and keeps it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -229,7 +228,7 @@ async fn extend_token_lock(client: Redlock, keeping: Keeping, name: String, toke
 
 async fn run_tick(client: &Redlock, name: &str, tick: SystemTime) -> TickOutcome<()> {
     let job = client.periodic_job(name).unwrap().max_lateness(HOUR);
-    let run = job.run_once(tick, async |_, _| Ok::<_, Infallible>(()));
+    let run = job.run_once(tick, async |_, _| Ok::<_, !>(()));
     run.await.unwrap()
 }
 

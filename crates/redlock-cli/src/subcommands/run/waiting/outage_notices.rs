@@ -1,6 +1,5 @@
 //! Outage notices: while the tool waits for a lock, reports when and why this host cannot get one.
 
-use std::convert::Infallible;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ pub(crate) struct Overtime {
 }
 
 /// Monitors the nodes, and reports the start and the end of each outage once. Cancel safe.
-pub(crate) async fn report_outages(client: &Client, mut overtime: Option<Overtime>) -> Infallible {
+pub(crate) async fn report_outages(client: &Client, mut overtime: Option<Overtime>) -> ! {
     let Client {
         redlock,
         settings,
