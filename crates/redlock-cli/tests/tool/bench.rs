@@ -36,6 +36,16 @@ fn a_terminal_shows_a_result_table_and_unless_quiet_a_progress_bar() {
     assert!(!quiet.contains(" of 300ms, "), "{quiet}");
 }
 
+/// At the right edge, the echo of Ctrl-C would move the cursor off the line that the tool clears.
+#[test]
+fn a_key_is_echoed_at_the_start_of_the_progress_bar() {
+    let scene = Scene::new(3);
+    let mut dialogue = scene.talk("bench --duration=10m --tasks=1");
+    dialogue.hear(" of 10m, ", 1);
+    dialogue.say("#");
+    dialogue.hear("\r#", 1);
+}
+
 #[test]
 fn sigterm_ends_bench_with_code_143_and_leaves_no_keys() {
     let scene = Scene::new(3);
