@@ -1,4 +1,4 @@
-//! The advice to spawn tasks into a `JoinSet` where the guard is only lent.
+//! A lost lock aborts the tasks of a `JoinSet`, but not those of `tokio::spawn`.
 
 use std::future::pending;
 use std::sync::Arc;

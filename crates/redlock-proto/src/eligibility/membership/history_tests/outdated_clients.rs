@@ -99,7 +99,6 @@ fn two_holders_if_a_later_change_looks_like_a_rollback() {
 
 /// The return to `bcde`, whose quorums overlap those of `abcd`, erases the removal of `a` on `d`.
 /// Only `a` can then refuse `ad`, and the histories must demand that unless it has missed the change.
-/// Version 0.1.5 refuses `ad` because of the first change, even while `ad` is safe.
 #[test]
 fn two_holders_if_a_later_change_erases_the_record_that_refuses_a_subset() {
     for misses_removal in [true, false] {
