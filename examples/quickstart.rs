@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use redlock_quorum::Redlock;
 use redlock_quorum::testing::LocalCluster;
+use redlock_quorum::{OptionalExt, Redlock};
 
 /// How long the demo waits for its local nodes. The default is too short for a busy machine.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let guard = redlock.lock("lock:invoice:42").await?;
     println!("held by {}, {:?} left", guard.token(), guard.remaining());
 
-    let second = redlock.try_lock("lock:invoice:42").await?;
+    let second = redlock.try_lock("lock:invoice:42").await.optional()?;
     println!("somebody else gets: {second:?}");
 
     let waiter = tokio::spawn(redlock.lock("lock:invoice:42"));

@@ -13,7 +13,7 @@ use futures::future::{join_all, try_join_all};
 use redlock_bench::{Error, cpu_time, node_cpu_micros, spawn_at_rate};
 use redlock_console::output::{percentile, short};
 use redlock_quorum::testing::{Linked, LocalCluster};
-use redlock_quorum::{Fencing, Guard, Redlock};
+use redlock_quorum::{Fencing, Guard, OptionalExt as _, Redlock};
 
 use crate::plan::{Condition, DEFAULT};
 use crate::tables::{grouped, markdown};
@@ -194,7 +194,7 @@ impl Call {
         let began = Instant::now();
         let result = if is_bystander {
             let tried = client.try_lock(format!("{name}:{number}")).await;
-            tried.map_err(Error::from)
+            tried.optional().map_err(Error::from)
         } else {
             self.make(&client, &name).await
         };
@@ -212,7 +212,9 @@ impl Call {
             Self::Read => Some(client.lock_shared(name).max_wait(MAX_WAIT).await?),
             Self::Acquire => Some(client.permit(name, PERMITS).max_wait(MAX_WAIT).await?),
             Self::TryAcquire => Some(client.semaphore(name, PERMITS)?.try_acquire().await?.into()),
-            Self::TryPermit | Self::TryPermitWhenFull => client.try_permit(name, PERMITS).await?,
+            Self::TryPermit | Self::TryPermitWhenFull => {
+                client.try_permit(name, PERMITS).await.optional()?
+            }
         })
     }
 }

@@ -210,7 +210,7 @@ async fn scripts_that_are_flushed_are_sent_again() {
     let several = redlock.try_lock_all(["a", "b"]).await.unwrap();
     for guard in [reader, permit, several] {
         flush();
-        give_back(guard.unwrap()).await;
+        give_back(guard).await;
     }
     no_keys(&cluster).await;
 }

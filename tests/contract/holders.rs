@@ -7,8 +7,8 @@ use redlock_quorum::{Guard, LeaderState, LockError, LockState};
 use tokio::time::timeout;
 
 use crate::support::{
-    LONG, SLACK, all_replied, builder, builder_of, client, eventually, everywhere, leases_of, run,
-    runtime, servers, try_lock,
+    LONG, SLACK, all_replied, builder, builder_of, client, eventually, everywhere, leases_of,
+    no_quorum, run, runtime, servers, try_lock,
 };
 use crate::waiting::waits;
 
@@ -56,8 +56,8 @@ async fn locking_a_key_with_application_data_fails_and_preserves_the_data() {
         ] {
             assert_eq!(named(refused), (String::new(), false), "{name}");
         }
-        // The bug: `None`, as if the lock were held.
-        assert!(redlock.try_lock(name).max_wait(soon / 4).await.is_err());
+        // Data is no holder.
+        no_quorum(redlock.try_lock(name).max_wait(soon / 4).await);
         assert!(redlock.inspect(name).await.unwrap().is_other_data());
     });
     futures::future::join_all(refusals).await;

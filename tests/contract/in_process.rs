@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use redlock_quorum::testing::{InProcessCluster, contended, expired, fencing_token, no_quorum};
-use redlock_quorum::{LockError, Loss, Retry};
+use redlock_quorum::{LockError, Loss, OptionalExt as _, Retry};
 
 const KEY: &str = "job";
 
@@ -49,8 +49,8 @@ async fn a_link_has_its_own_faults_and_those_of_its_cluster() {
     let can_lock = async || {
         // Long enough for a client to reconnect.
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let first = clients[0].try_lock("first").await;
-        let second = clients[1].try_lock("second").await;
+        let first = clients[0].try_lock("first").await.optional();
+        let second = clients[1].try_lock("second").await.optional();
         [first.is_ok(), second.is_ok()]
     };
     link.clone().cut_off();
@@ -118,7 +118,7 @@ async fn lock_fails_immediately_after_shutdown() {
     let cluster = InProcessCluster::new();
     let redlock = cluster.connect().await;
     cluster.take(KEY);
-    assert!(redlock.try_lock(KEY).await.unwrap().is_none());
+    assert!(redlock.try_lock(KEY).await.optional().unwrap().is_none());
     redlock.shutdown().await;
     let began = tokio::time::Instant::now();
     assert_eq!(redlock.lock(KEY).await.unwrap_err(), LockError::ShutDown);

@@ -19,7 +19,7 @@ async fn every_kind_of_lock_shows_its_own_label() {
     let redlock = cluster.connect_with(builder).await.unwrap();
     let _guards = [
         redlock.lock("one").owner(USER).await.unwrap(),
-        redlock.try_lock("try").owner(USER).await.unwrap().unwrap(),
+        redlock.try_lock("try").owner(USER).await.unwrap(),
         redlock.lock_all(["a", "b"]).owner(USER).await.unwrap(),
         redlock.lock_shared("read").owner(USER).await.unwrap(),
         redlock.permit("slots", 1).owner(USER).await.unwrap(),

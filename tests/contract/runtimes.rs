@@ -14,8 +14,8 @@ use redlock_quorum::{
 use tokio::runtime::Runtime;
 
 use crate::support::{
-    LONG, NODE_TIMEOUT, SLACK, builder, client, eventually, everywhere, give_back, no_keys, now,
-    on_one_thread, runtime, servers, try_lock,
+    LONG, NODE_TIMEOUT, SLACK, builder, client, contended, eventually, everywhere, give_back,
+    no_keys, now, on_one_thread, runtime, servers, try_lock,
 };
 use crate::waiting::{KEY, queued};
 
@@ -306,7 +306,7 @@ fn a_guard_that_outlives_its_runtime_reports_the_loss_and_keeps_others_out() {
         drop(home);
         assert!(matches!(guard.check(), Err(Loss::RuntimeEnded { .. })));
         let waiting = other.try_lock(name).max_wait(NODE_TIMEOUT / 2);
-        assert!(guest.block_on(waiting).unwrap().is_none());
+        contended(guest.block_on(waiting));
     }
 }
 

@@ -8,8 +8,8 @@ use redlock_quorum::{ChangeProgress, Guard, Redlock};
 
 use crate::rate_limits::kill_connections;
 use crate::support::{
-    LONG, SLACK, all_replied, calls, eventually, leases_of, node_down, node_up, now, run, servers,
-    set_user, try_lock,
+    LONG, SLACK, all_replied, calls, contended, eventually, leases_of, node_down, node_up, now,
+    run, servers, set_user, try_lock,
 };
 
 const KEY: &str = "job";
@@ -46,7 +46,7 @@ async fn locks_are_kept_while_the_memory_of_all_nodes_is_full() {
     tokio::time::sleep(TTL * 4).await;
     assert!(writer.is_valid() && reader.is_valid());
     limit("0");
-    assert!(redlock.try_lock("hourly").await.unwrap().is_none());
+    contended(redlock.try_lock("hourly").await);
 }
 
 /// The bug: clients waited forever to announce themselves to a read-only node before they counted

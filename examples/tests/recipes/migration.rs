@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redlock_quorum::testing::InProcessCluster;
-use redlock_quorum::{Error, Guard, Retry, TickOutcome};
+use redlock_quorum::{Error, Guard, OptionalExt as _, Retry, TickOutcome};
 
 const PAGE: &str = include_str!("../../../docs/migrating.md");
 
@@ -54,9 +54,9 @@ async fn no_translated_call_proceeds_while_the_lock_is_held() -> Result<(), Erro
     }
     assert_offers(
         "`SET name",
-        "let Some(guard) = redlock.try_lock(name).await? else { … }",
+        "let Some(guard) = redlock.try_lock(name).await.optional()? else { … }",
     );
-    assert!(redlock.try_lock(name).await?.is_none());
+    assert!(redlock.try_lock(name).await.optional()?.is_none());
     Ok(())
 }
 

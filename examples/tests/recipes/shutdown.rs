@@ -115,7 +115,8 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
     let result = timeout(grace_period, server).await.unwrap().unwrap();
     assert!(result.is_err());
     let other = cluster.connect().await;
-    assert!(other.try_lock("lock:order").await.unwrap().is_none());
+    let refused = other.try_lock("lock:order").await.unwrap_err();
+    assert!(refused.is_contended());
 }
 
 /// Sends SIGTERM to a server whose periodic job, and the task of a caller that has hung up, need

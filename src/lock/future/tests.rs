@@ -3,7 +3,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::testing::InProcessCluster;
-use crate::{Error, Guard, Lock, LockError, LockState, Loss, Redlock, SettingsError};
+use crate::{
+    Error, Guard, Lock, LockError, LockState, Loss, OptionalExt as _, Redlock, SettingsError,
+};
 
 /// How long the tests wait for a lock before they give up.
 const WAIT: Duration = Duration::from_secs(2);
@@ -73,13 +75,13 @@ async fn lock_operations_share_one_error_type_and_reject_invalid_arguments() {
 /// The bug: `let Ok(guard) = mutex.try_lock().await else { return }` treated an outage as
 /// contention, and no host ran the job.
 #[tokio::test(start_paused = true)]
-async fn try_returns_none_only_for_contention() {
+async fn optional_returns_none_only_for_contention() {
     let (cluster, redlock) = connect().await;
     let guard = redlock.lock("job").await.unwrap();
     let permit = redlock.permit("exports", 1).await.unwrap();
     let reader = redlock.lock_shared("index").await.unwrap();
-    let second = redlock.try_lock_shared("index").await.unwrap();
-    assert!(second.is_some(), "readers read together");
+    let second = redlock.try_lock_shared("index").await;
+    assert!(second.is_ok(), "readers read together");
     for taken in [
         redlock.try_lock("job"),
         redlock.try_lock_shared("job"),
@@ -89,22 +91,22 @@ async fn try_returns_none_only_for_contention() {
         redlock.try_lock("job").max_wait(WAIT),
     ] {
         let text = format!("{taken:?}");
-        assert!(taken.await.unwrap().is_none(), "{text}");
+        assert!(taken.await.optional().unwrap().is_none(), "{text}");
     }
     for held in [guard, permit, reader] {
         held.finish().await.unwrap();
     }
-    assert!(redlock.try_lock("job").await.unwrap().is_some());
+    drop(redlock.try_lock("job").await.unwrap());
 
     cluster.cut_off();
-    let outage = redlock.try_lock("free").await.unwrap_err();
+    let outage = redlock.try_lock("free").await.optional().unwrap_err();
     assert!(matches!(outage, LockError::NoQuorum { .. }), "{outage}");
 }
 
 /// The bug: three hosts began a job in the same moment, each got one node, and the job ran on none
 /// of them.
 #[tokio::test(start_paused = true)]
-async fn a_try_retries_a_split_vote_and_reports_contention_if_the_split_persists() {
+async fn a_try_retries_a_split_vote_and_finds_no_quorum_if_the_split_persists() {
     let (cluster, redlock) = connect().await;
     // No quorum has the key.
     let collide = |key: &str, lasts: &[&str]| {
@@ -113,14 +115,14 @@ async fn a_try_retries_a_split_vote_and_reports_contention_if_the_split_persists
         }
     };
     collide("redlock-quorum:slot:0:exports", &["PX", "20"]);
-    assert!(redlock.try_permit("exports", 1).await.unwrap().is_some());
+    drop(redlock.try_permit("exports", 1).await.unwrap());
     collide("job", &["PX", "20"]);
-    assert!(redlock.try_lock("job").await.unwrap().is_some());
+    drop(redlock.try_lock("job").await.unwrap());
 
-    // If the split vote persists, the try fails promptly with a contention error.
+    // If the split vote persists, the try fails promptly.
     collide("stale", &[]);
     let refused = timeout(WAIT, redlock.try_lock("stale")).await.unwrap();
-    assert!(refused.unwrap_err().is_contended());
+    assert!(matches!(refused, Err(LockError::NoQuorum { .. })));
 }
 
 /// The bug: a charge that ran while another client held its lock succeeded, and one whose release

@@ -33,7 +33,7 @@ fn spread_nodes(fleet: &Fleet) {
 
 async fn assert_locks_at_once(client: &Redlock) {
     let guard = client.try_lock("job").await.unwrap();
-    guard.expect("the lock is free").finish().await.unwrap();
+    guard.finish().await.unwrap();
 }
 
 /// Flushes each subset of the nodes twice, because only the first flush meets servers that the
@@ -85,7 +85,7 @@ async fn a_wrong_database_number_gets_a_held_lock_for_about_half_a_minute() {
     let neighbour = fleet.connect_with(NEIGHBOUR, mistaken).await;
     for pause in [Duration::ZERO, Duration::from_secs(30)] {
         sleep(pause).await;
-        let second = neighbour.try_lock("job").await.unwrap();
+        let second = neighbour.try_lock("job").await;
         second.expect("a second holder").finish().await.unwrap();
     }
 

@@ -58,7 +58,7 @@ async fn first_try_lock_after_idling_succeeds_on_distant_nodes() {
             let offset = Duration::from_millis(turn as u64 * 137 % 1000);
             sleep(IDLE_TIME / CLIENTS as u32 + offset).await;
             let tried = idle.clients[turn % CLIENTS].try_lock("invoice").await;
-            let guard = tried.unwrap().expect("the lock is free");
+            let guard = tried.expect("the lock is free");
             guard.finish().await.unwrap();
         }
     }
@@ -127,6 +127,6 @@ async fn locking_resumes_after_a_clock_was_set_back_between_jobs() {
     idle.fleet.network.servers()[1].step_clock_back(Duration::from_secs(3600));
     let job = idle.fleet.connect(CLIENTS).await;
     sleep(Duration::from_secs(35)).await;
-    let guard = job.try_lock("invoice").await.unwrap();
+    let guard = job.try_lock("invoice").await;
     guard.expect("the lock is free").finish().await.unwrap();
 }

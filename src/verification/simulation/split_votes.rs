@@ -21,8 +21,8 @@ enum Call {
     Writer,
     Permit,
     Election,
-    Optional,
-    OptionalPermit,
+    Client,
+    ClientPermit,
     TokenLock,
 }
 
@@ -35,7 +35,7 @@ const BOUNDED: [Call; 6] = [
     Call::Permit,
     Call::Election,
 ];
-const CONFIRMED: [Call; 3] = [Call::Optional, Call::OptionalPermit, Call::TokenLock];
+const CONFIRMED: [Call; 3] = [Call::Client, Call::ClientPermit, Call::TokenLock];
 
 impl Call {
     /// Returns whether the call got the lock, which then stays taken for a second.
@@ -48,15 +48,15 @@ impl Call {
     }
 
     async fn try_and_leave(self, redlock: &Redlock, name: &str) -> Result<bool, LockError> {
-        let guard: Option<Guard> = match self {
-            Self::Mutex => Some(redlock.mutex(name)?.try_lock().await?),
-            Self::ZeroWait => Some(redlock.lock(name).max_wait(Duration::ZERO).await?),
-            Self::Multi => Some(redlock.multi([name, "other"])?.try_lock().await?),
-            Self::Writer => Some(redlock.rwlock(name)?.try_write().await?.into()),
-            Self::Permit => Some(redlock.semaphore(name, 1)?.try_acquire().await?.into()),
-            Self::Election => Some(redlock.election(name)?.try_campaign().await?.into()),
-            Self::Optional => redlock.try_lock(name).await?,
-            Self::OptionalPermit => redlock.try_permit(name, 1).await?,
+        let guard: Guard = match self {
+            Self::Mutex => redlock.mutex(name)?.try_lock().await?,
+            Self::ZeroWait => redlock.lock(name).max_wait(Duration::ZERO).await?,
+            Self::Multi => redlock.multi([name, "other"])?.try_lock().await?,
+            Self::Writer => redlock.rwlock(name)?.try_write().await?.into(),
+            Self::Permit => redlock.semaphore(name, 1)?.try_acquire().await?.into(),
+            Self::Election => redlock.election(name)?.try_campaign().await?.into(),
+            Self::Client => redlock.try_lock(name).await?,
+            Self::ClientPermit => redlock.try_permit(name, 1).await?,
             Self::TokenLock => {
                 return redlock
                     .token_lock(name)?
@@ -65,9 +65,8 @@ impl Call {
                     .map(|_| true);
             }
         };
-        Ok(guard
-            .map(|guard| tokio::spawn(guard.leave(SECOND)))
-            .is_some())
+        tokio::spawn(guard.leave(SECOND));
+        Ok(true)
     }
 }
 

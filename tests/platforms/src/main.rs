@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use redlock_quorum::monitoring::{KeyContent, LockState};
-use redlock_quorum::{Guard, Redlock, RedlockBuilder, blocking};
+use redlock_quorum::{Guard, OptionalExt as _, Redlock, RedlockBuilder, blocking};
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
@@ -60,14 +60,15 @@ fn builder() -> RedlockBuilder {
 }
 
 fn is_held(rival: &blocking::Redlock, name: &str) -> Result<bool> {
-    Ok(rival.try_lock(name)?.is_none())
+    Ok(rival.try_lock(name).optional()?.is_none())
 }
 
 /// Passes the lock to a waiter of another client, and returns that client's guard.
 async fn hand_over(guard: Guard) -> Result<Guard> {
     let other = builder().connect().await?;
     let waiter = tokio::spawn(other.lock("job"));
-    assert!(other.try_lock("job").await?.is_none(), "two holders");
+    let second = other.try_lock("job").await.optional()?;
+    assert!(second.is_none(), "two holders");
     let first_token = guard.fencing_token();
     guard.finish().await?;
     let guard = waiter.await??;
@@ -82,7 +83,8 @@ async fn survive_one_fault_and_lose_at_the_second(rival: &Redlock, guard: Guard)
     wait_until(|| !rival.nodes()[0].is_connected()).await?;
     sleep(2 * TTL).await;
     guard.check()?;
-    assert!(rival.try_lock("job").await?.is_none(), "two holders");
+    let second = rival.try_lock("job").await.optional()?;
+    assert!(second.is_none(), "two holders");
     println!("ok: the lock is renewed while a node is down");
 
     println!("FAULT pause 1");

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use redlock_console::Failure;
 use redlock_quorum::{
-    Guard, LockError, Multi, Mutex, Permit, Redlock, RwLock, Semaphore, SettingsError,
+    Guard, LockError, Multi, Mutex, OptionalExt as _, Permit, Redlock, RwLock, Semaphore,
+    SettingsError,
 };
 
 /// The kind of lock that the command line asks for.
@@ -84,16 +85,16 @@ impl LockHandle {
         ttl: Duration,
     ) -> Result<Option<AcquiredLock>, LockError> {
         let guard = match self {
-            Self::One(_) => redlock.try_lock(&keys[0]).ttl(ttl).await?,
-            Self::Several(_) => redlock.try_lock_all(keys).ttl(ttl).await?,
-            Self::Reader(_) => redlock.try_lock_shared(&keys[0]).ttl(ttl).await?,
+            Self::One(_) => redlock.try_lock(&keys[0]).ttl(ttl).await,
+            Self::Several(_) => redlock.try_lock_all(keys).ttl(ttl).await,
+            Self::Reader(_) => redlock.try_lock_shared(&keys[0]).ttl(ttl).await,
             // `Redlock::try_permit` returns a plain guard, which has no slot number.
             Self::Slot(semaphore) => {
                 let permit = semaphore.try_acquire().await?;
                 return Ok(Some(AcquiredLock::of_permit(permit)));
             }
         };
-        Ok(guard.map(AcquiredLock::of))
+        guard.map(AcquiredLock::of).optional()
     }
 }
 

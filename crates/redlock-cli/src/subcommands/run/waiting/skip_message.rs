@@ -79,10 +79,30 @@ impl SkipContext {
         keys: &[String],
         error: LockError,
     ) -> Failure {
-        if !error.is_contended() {
-            return error.into();
+        if error.is_contended() {
+            return self.held_failure(client, kind, keys, Some(&error)).await;
         }
-        self.held_failure(client, kind, keys, Some(&error)).await
+        // Application data denies a try, but is no holder.
+        let is_denied = error
+            .votes()
+            .is_some_and(|it| it.denials().next().is_some());
+        if is_denied
+            && let found = inspect_locks(&client.redlock, kind, keys).await
+            && let Some(failure) = self.other_data_failure(&found)
+        {
+            return failure;
+        }
+        error.into()
+    }
+
+    /// The failure for the first of `locks` whose key holds an application's data.
+    fn other_data_failure(&self, locks: &[Inspection]) -> Option<Failure> {
+        let data = locks.iter().find(|lock| lock.is_other_data())?;
+        Some(Failure::OtherData {
+            key: data.resource().to_owned(),
+            what: holder_format::OTHER_DATA_ADVICE,
+            exit: self.exit,
+        })
     }
 
     /// Builds the failure for a lock that another owner holds. The message names that owner where
@@ -103,12 +123,8 @@ impl SkipContext {
         keys.dedup();
         let resource = keys.join(", ");
         let found = inspect_locks(&client.redlock, kind, &keys).await;
-        if let Some(data) = found.iter().find(|lock| lock.is_other_data()) {
-            return Failure::OtherData {
-                key: data.resource().to_owned(),
-                what: holder_format::OTHER_DATA_ADVICE,
-                exit: self.exit,
-            };
+        if let Some(failure) = self.other_data_failure(&found) {
+            return failure;
         }
         let blocker = self.select_blocker(&client.target, kind, &found);
         let text = match &blocker {
