@@ -15,16 +15,13 @@ fn a_nested_run_of_another_key_succeeds_under_each_kind_of_lock() {
     }
 }
 
-/// No client reads a variable that begins with `REDLOCKRUN_` as a setting.
 #[test]
-fn the_command_gets_redlockrun_variables_and_equal_redlock_aliases() {
+fn the_command_gets_the_variables_that_describe_its_lock() {
     let scene = Scene::new(1);
-    let script = r#"env | grep ^REDLOCKRUN_ | sort
-        [ "$REDLOCK_RESOURCE,$REDLOCK_FENCING_TOKEN,$REDLOCK_SLOT" = \
-          "$REDLOCKRUN_RESOURCE,$REDLOCKRUN_FENCING_TOKEN,$REDLOCKRUN_SLOT" ]"#;
-    let common = "REDLOCKRUN_FENCING_TOKEN=…\nREDLOCKRUN_HELD=…\nREDLOCKRUN_RESOURCE=";
+    let script = "env | grep -E '^REDLOCK_(FENCING_TOKEN|HELD|RESOURCE|SLOT)=' | sort";
+    let common = "REDLOCK_FENCING_TOKEN=…\nREDLOCK_HELD=…\nREDLOCK_RESOURCE=";
     for (outer, others) in [
-        ("run --slots 2 a", "a\nREDLOCKRUN_SLOT=…\n"),
+        ("run --slots 2 a", "a\nREDLOCK_SLOT=…\n"),
         ("run b a", "a, b\n"),
         ("elect a", "a\n"),
     ] {

@@ -29,13 +29,6 @@ use super::platform::{
 use super::policy::GuardianConfig;
 use super::{exec_shim, now};
 
-/// The prefix of the environment variables that are set for the command. If the command is itself a
-/// client of this library, it interprets an unknown variable with this prefix as a setting.
-const PREFIX: &str = "REDLOCK_";
-/// Each variable is also set under this prefix, in place of `REDLOCK_`. No client interprets these
-/// aliases as settings.
-const ALIAS_PREFIX: &str = "REDLOCKRUN_";
-
 /// The environment variable that holds the lock's resource name.
 const RESOURCE_VARIABLE: &str = "REDLOCK_RESOURCE";
 /// The environment variable that holds the fencing token. With the token, a data store can reject
@@ -98,9 +91,7 @@ impl Command {
             (FENCING_TOKEN_VARIABLE, guard.fencing_token().to_string()),
         ];
         for (name, value) in about_lock.iter().chain(variables) {
-            guardian
-                .env(name, value)
-                .env(name.replacen(PREFIX, ALIAS_PREFIX, 1), value);
+            guardian.env(name, value);
         }
         for name in exec_shim::SYSTEMD_PID_VARIABLES {
             if std::env::var(name).is_ok_and(|pid| pid == std::process::id().to_string()) {
