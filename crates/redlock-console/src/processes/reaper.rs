@@ -23,7 +23,7 @@ pub struct Reaper(unix::Signal);
 pub enum Reaped {
     /// The child with this pid has exited with this raw wait status.
     Ended(Pid, i32),
-    /// Children exist, but none has exited.
+    /// Children exist, but none has exited, or the system call has failed.
     NoneExited,
     /// There is no child.
     Childless,
@@ -45,9 +45,9 @@ impl Reaper {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) => return Reaped::Ended(pid, status.as_raw()),
-                Ok(None) => return Reaped::NoneExited,
                 Err(Errno::INTR) => {}
-                Err(_) => return Reaped::Childless,
+                Err(Errno::CHILD) => return Reaped::Childless,
+                Ok(None) | Err(_) => return Reaped::NoneExited,
             }
         }
     }

@@ -71,7 +71,7 @@ impl Command {
             .first()
             .ok_or(Failure::Usage("no command given after `--`"))?
             .clone();
-        let descendants = Descendants::from_now_on();
+        let descendants = Descendants::from_now_on().await;
         let socket = random_socket_name()?;
         let listener =
             socket_address(&socket).and_then(|address| net::UnixListener::bind_addr(&address));

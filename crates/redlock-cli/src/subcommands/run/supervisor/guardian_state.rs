@@ -1,8 +1,8 @@
 //! The state machine that decides which signal the command and its descendants get, and when.
 //!
 //! A command may handle SIGTERM and exit with 0, so its status does not show that it was cut short.
-//! The guardian therefore sends its reason before each signal that the tool has not asked for. This
-//! table lists all signals other than forwarded ones:
+//! The guardian therefore sends its reason for each signal that the tool has not asked for: before the
+//! signal, if the exit code depends on it. This table lists all signals other than forwarded ones:
 //!
 //! | cause | message |
 //! |---|---|
@@ -30,6 +30,8 @@ use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
 pub(super) const LINGER: Duration = Duration::from_millis(500);
 /// A longer time between two rounds of SIGKILL is a pause, in which the processes could not die.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The time of the next search while one is running. Its result sets the real time.
+const AFTER_RESULT: Moment = Moment::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Event {
@@ -44,11 +46,11 @@ pub(super) enum Event {
     /// The kernel reports that no descendant is left.
     AllExited,
     /// The result of [`Action::FindWork`]: the names of the background work, including any that has
-    /// exited and is not reaped.
+    /// exited and is not reaped. A search takes time, so other events can precede its result.
     WorkSearched(Vec<String>),
     /// The result of [`Action::TerminateFeeders`].
     FeedersTerminated(Vec<String>),
-    /// The result of [`Action::Kill`].
+    /// The result of [`Action::Kill`], which takes a search as well.
     Swept(Sweep),
     /// Time has passed. Follows each batch of messages, which must have all that arrived earlier,
     /// because one may extend the lease.
@@ -58,7 +60,7 @@ pub(super) enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Send(FromGuardian),
-    /// Send the names of the running processes.
+    /// Send the names of the processes, once a search has found them.
     SendNames(Listing),
     SignalCommand(Signal),
     SignalAll(Signal),
@@ -71,7 +73,7 @@ pub(super) enum Action {
     Kill,
 }
 
-/// A message that names the running processes.
+/// A message that names the processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Listing {
     Left,
@@ -178,7 +180,7 @@ impl GuardianState {
         self.timers().map(|(_, at)| at).min()
     }
 
-    /// Returns the actions for `event`, in their order. Only the last can have a result.
+    /// Returns the actions for `event`, in their order.
     pub(super) fn handle(&mut self, event: Event, now: Moment) -> Vec<Action> {
         if self.phase == Phase::Finished {
             return Vec::new();
@@ -251,7 +253,7 @@ impl GuardianState {
             Timer::Deadline => Action::Send(FromGuardian::DeadlinePassed),
             Timer::LingerEnd => Action::SendNames(Listing::Left),
             Timer::Overdue => return vec![Action::SendNames(Listing::Overdue), self.kill(now)],
-            Timer::Search => return vec![Action::FindWork],
+            Timer::Search => return vec![self.find_work()],
             Timer::Kill => return vec![self.kill(now)],
             Timer::Poll => {
                 self.phase = Phase::Terminating(now + POLL_INTERVAL);
@@ -277,8 +279,8 @@ impl GuardianState {
         }
         match delivery {
             Delivery::Done => Vec::new(),
-            // Each takes a search, so a backlog of them would delay SIGKILL. The kernel merges
-            // pending signals too.
+            // A backlog of signals to a large group would delay SIGKILL. The kernel merges pending
+            // signals too.
             Delivery::Forward if self.broadcast.contains(&signal.as_raw()) => Vec::new(),
             Delivery::Forward if self.policy.signal_descendants => {
                 self.broadcast.push(signal.as_raw());
@@ -309,7 +311,7 @@ impl GuardianState {
                 stage: WaitStage::Begun,
             });
             // At once, because a signal may end the work, and the tool must know that there was some.
-            return vec![ended, Action::FindWork];
+            return vec![ended, self.find_work()];
         }
         if is_by_itself && self.policy.leave_running {
             self.phase = Phase::Finished;
@@ -319,6 +321,13 @@ impl GuardianState {
             self.phase = Phase::Lingering(now + LINGER);
         }
         vec![ended]
+    }
+
+    fn find_work(&mut self) -> Action {
+        if let Phase::Awaiting(wait) = &mut self.phase {
+            wait.search_at = AFTER_RESULT;
+        }
+        Action::FindWork
     }
 
     fn search_by(&mut self, at: Moment) {
@@ -416,6 +425,9 @@ impl GuardianState {
             timeout.handle_poll(now);
         } else {
             self.restart_kill_timeout(now);
+        }
+        if let Phase::Killing { sweep_at, .. } = &mut self.phase {
+            *sweep_at = AFTER_RESULT;
         }
         Action::Kill
     }

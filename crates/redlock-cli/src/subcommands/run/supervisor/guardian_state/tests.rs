@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_backlog_of_signals_to_all_processes_takes_one_search_before_sigkill() {
+fn a_backlog_of_signals_to_all_processes_is_sent_once_before_sigkill() {
     let second = Duration::from_secs(1);
     let mut state = GuardianState::new(GuardianConfig {
         policy: TerminationPolicy {

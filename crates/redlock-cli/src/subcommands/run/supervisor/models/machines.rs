@@ -1,7 +1,5 @@
 //! The model's drivers of the two state machines.
 
-use std::collections::VecDeque;
-
 use redlock_console::processes::Sweep;
 use rustix::process::Signal;
 
@@ -66,24 +64,14 @@ impl SupervisorModel {
         }
     }
 
-    pub(super) fn run_guardian(&self, world: &mut World) {
+    pub(super) fn run_guardian(&self, world: &mut World, events: Vec<Event>) {
         let Some(mut guardian) = world.guardian.take() else {
             return;
         };
-        if world.batch.is_empty() {
-            world.batch = collect_events(world);
-        }
-        // A search takes time, so the step ends before its result.
-        let mut result = None;
-        while result.is_none()
-            && let Some(event) = world.batch.pop_front()
-        {
+        for event in events {
             for action in guardian.handle(event, world.now) {
-                result = self.perform(world, action);
+                self.perform(world, action);
             }
-        }
-        if let Some(result) = result {
-            world.batch.push_front(result);
         }
         if guardian.wake_at().is_some() {
             world.guardian = Some(guardian);
@@ -102,7 +90,7 @@ impl SupervisorModel {
         found
     }
 
-    fn perform(&self, world: &mut World, action: Action) -> Option<Event> {
+    fn perform(&self, world: &mut World, action: Action) {
         let found = self.find(world);
         let names = found.iter().map(ToString::to_string);
         match action {
@@ -119,6 +107,7 @@ impl SupervisorModel {
                 }
             }
             Action::Terminate => {
+                world.search = None;
                 for index in found {
                     self.record_signal(world, index);
                 }
@@ -130,12 +119,12 @@ impl SupervisorModel {
                         && self.mistake != Some(Mistake::WorkMustBeSeen);
                 let is_work = is_found && self.scenario.role != Role::Daemon;
                 let work = is_work.then(|| DESCENDANT.to_string());
-                return Some(Event::WorkSearched(work.into_iter().collect()));
+                let result = Event::WorkSearched(work.into_iter().collect());
+                world.search.get_or_insert(result);
             }
-            Action::TerminateFeeders => return Some(Event::FeedersTerminated(Vec::new())),
-            Action::Kill => return Some(Event::Swept(self.kill(world, &found))),
+            Action::TerminateFeeders => {}
+            Action::Kill => world.search = Some(Event::Swept(self.kill(world, &found))),
         }
-        None
     }
 
     fn kill(&self, world: &mut World, found: &[usize]) -> Sweep {
@@ -159,20 +148,22 @@ impl SupervisorModel {
 }
 
 /// Returns the guardian's next events. It reaps the rest only after it has handled the command's exit.
-fn collect_events(world: &mut World) -> VecDeque<Event> {
-    if let Process::Exited(status) = world.processes[COMMAND] {
-        world.processes[COMMAND] = Process::Reaped;
-        return [Event::CommandExited(status)].into();
+pub(super) fn collect_events(world: &mut World) -> Vec<Event> {
+    let mut events = Vec::new();
+    if world.search.is_none() {
+        if let Process::Exited(status) = world.processes[COMMAND] {
+            world.processes[COMMAND] = Process::Reaped;
+            return vec![Event::CommandExited(status)];
+        }
+        if let Process::Exited(_) = world.processes[DESCENDANT] {
+            world.processes[DESCENDANT] = Process::Reaped;
+            events.push(Event::OrphanExited);
+        }
+        if world.processes == [Process::Reaped; 2] {
+            events.push(Event::AllExited);
+        }
     }
-    let mut events = VecDeque::new();
-    if let Process::Exited(_) = world.processes[DESCENDANT] {
-        world.processes[DESCENDANT] = Process::Reaped;
-        events.push_back(Event::OrphanExited);
-    }
-    if world.processes == [Process::Reaped; 2] {
-        events.push_back(Event::AllExited);
-    }
-    events.append(&mut world.to_guardian);
-    events.push_back(Event::Tick);
+    events.extend(world.to_guardian.drain(..));
+    events.push(Event::Tick);
     events
 }

@@ -20,6 +20,7 @@ use redlock_console::processes::KILL_TIMEOUT;
 use rustix::process::Signal;
 use stateright::{Model, Property};
 
+use self::machines::collect_events;
 use super::Moment;
 use super::ending::{MinimumHold, Verdict};
 use super::guardian_protocol::FromGuardian;
@@ -54,6 +55,8 @@ struct Scenario {
     role: Role,
     /// Whether SIGCONT fails to end a pause of the guardian, as under a debugger.
     is_guardian_traced: bool,
+    /// Whether a search that finds work takes longer than the lease.
+    is_search_slow: bool,
     /// Each can happen once.
     incidents: &'static [Incident],
 }
@@ -115,6 +118,7 @@ enum Step {
     ToolSeesSignal,
     ToolWakes,
     GuardianActs,
+    SearchEnds,
     /// The process with this index exits, with 0 unless it has got SIGKILL.
     Exit(usize),
     Incident(Incident),
@@ -153,8 +157,8 @@ struct World {
     guardian: Option<GuardianState>,
     /// Whether `guardian` runs inside the tool.
     is_substitute: bool,
-    /// The events that the guardian has collected, and has not handled yet.
-    batch: VecDeque<guardian_state::Event>,
+    /// The result of the guardian's running search, during which it reaps nothing.
+    search: Option<guardian_state::Event>,
     to_guardian: VecDeque<guardian_state::Event>,
     /// `None` is the end of the channel.
     to_tool: VecDeque<Option<FromGuardian>>,
@@ -200,7 +204,7 @@ impl Model for SupervisorModel {
             tool: Some(JobState::new(config, false)),
             guardian: Some(self.new_guardian(config)),
             is_substitute: false,
-            batch: VecDeque::new(),
+            search: None,
             to_guardian: VecDeque::new(),
             to_tool: VecDeque::new(),
             signals: VecDeque::new(),
@@ -271,6 +275,9 @@ impl SupervisorModel {
         if world.is_guardian_awake() && world.has_guardian_input() {
             steps.push(Step::GuardianActs);
         }
+        if world.is_guardian_awake() && self.can_search_end(world) {
+            steps.push(Step::SearchEnds);
+        }
         if let Some(tool) = world.tool.as_ref().filter(|_| world.is_tool_awake()) {
             if tool.has_processes() && !world.to_tool.is_empty() {
                 steps.push(Step::ToolReceives);
@@ -295,13 +302,28 @@ impl SupervisorModel {
         steps
     }
 
+    fn can_search_end(&self, world: &World) -> bool {
+        world.search.as_ref().is_some_and(|result| {
+            let has_work =
+                matches!(result, guardian_state::Event::WorkSearched(work) if !work.is_empty());
+            !(has_work && self.scenario.is_search_slow)
+        })
+    }
+
     /// `None` if the step is not possible.
     fn take(&self, world: &mut World, step: Step) -> Option<()> {
         match step {
             Step::ToolReceives | Step::ToolSeesSignal | Step::ToolWakes => {
                 self.run_tool(world, step);
             }
-            Step::GuardianActs => self.run_guardian(world),
+            Step::GuardianActs => {
+                let events = collect_events(world);
+                self.run_guardian(world, events);
+            }
+            Step::SearchEnds => {
+                let result = world.search.take()?;
+                self.run_guardian(world, vec![result]);
+            }
             Step::Exit(index) => {
                 let is_killed = world.processes[index] != Process::Running;
                 let status = if is_killed { Signal::KILL.as_raw() } else { 0 };
@@ -467,16 +489,16 @@ impl World {
     fn has_guardian_input(&self) -> bool {
         let is_exited = |process: &Process| matches!(process, Process::Exited(_));
         let wake_at = self.guardian.as_ref().and_then(GuardianState::wake_at);
-        !self.batch.is_empty()
-            || !self.to_guardian.is_empty()
-            || self.processes.iter().any(is_exited)
-            || self.processes == [Process::Reaped; 2]
+        let has_exits =
+            self.processes.iter().any(is_exited) || self.processes == [Process::Reaped; 2];
+        !self.to_guardian.is_empty()
+            || (has_exits && self.search.is_none())
             || wake_at.is_some_and(|at| at <= self.now)
     }
 
     fn end_guardian(&mut self) {
         self.guardian = None;
-        self.batch.clear();
+        self.search = None;
         if !self.is_substitute {
             self.to_tool.push_back(None);
         }

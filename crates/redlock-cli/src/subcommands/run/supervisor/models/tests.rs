@@ -23,6 +23,7 @@ const DEFAULTS: Scenario = Scenario {
     descendant: Mortality::Dies,
     role: Role::Work,
     is_guardian_traced: false,
+    is_search_slow: false,
     incidents: &[],
 };
 
@@ -80,6 +81,7 @@ fn the_rules_hold_when_the_lease_ends() {
         it.policy.lead_time = Duration::ZERO;
     };
     assert_safe(scenario(&[], no_time_to_stop), &[0, 74, 124]);
+    assert_safe(scenario(&[], |it| it.is_search_slow = true), &[0, 74]);
 }
 
 #[test]

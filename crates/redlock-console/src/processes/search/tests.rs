@@ -15,7 +15,7 @@ fn proc_stat_is_parsed_even_if_the_process_name_has_spaces_and_parentheses() {
             process.started,
             process.is_zombie
         ),
-        (7, 8, 4711, false)
+        (7, Some(8), 4711, false)
     );
     assert!(
         parse_proc_stat("42 (gone) Z 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711")
