@@ -30,6 +30,8 @@ use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
 pub(super) const LINGER: Duration = Duration::from_millis(500);
 /// A longer time between two rounds of SIGKILL is a pause, in which the processes could not die.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// How long SIGKILL is repeated at most, because a process that survives it can start others forever.
+const KILLING_MAX: Duration = KILL_TIMEOUT.saturating_mul(2);
 /// The time of the next search while one is running. Its result sets the real time.
 const AFTER_RESULT: Moment = Moment::MAX;
 
@@ -123,6 +125,8 @@ enum Phase {
         sweep_at: Moment,
         /// Runs while no further child gets its first SIGKILL.
         timeout: Countdown,
+        /// Runs from the first SIGKILL.
+        limit: Countdown,
     },
     Finished,
 }
@@ -421,37 +425,44 @@ impl GuardianState {
     }
 
     fn kill(&mut self, now: Moment) -> Action {
-        if let Phase::Killing { timeout, .. } = &mut self.phase {
-            timeout.handle_poll(now);
-        } else {
-            self.restart_kill_timeout(now);
-        }
-        if let Phase::Killing { sweep_at, .. } = &mut self.phase {
+        if let Phase::Killing {
+            sweep_at,
+            timeout,
+            limit,
+        } = &mut self.phase
+        {
             *sweep_at = AFTER_RESULT;
+            timeout.handle_poll(now);
+            limit.handle_poll(now);
+        } else {
+            self.phase = Phase::Killing {
+                sweep_at: AFTER_RESULT,
+                timeout: Countdown::new(KILL_TIMEOUT, SWEEP_INTERVAL_MAX, now),
+                limit: Countdown::new(KILLING_MAX, SWEEP_INTERVAL_MAX, now),
+            };
         }
         Action::Kill
     }
 
-    fn restart_kill_timeout(&mut self, now: Moment) {
-        self.phase = Phase::Killing {
-            sweep_at: now + POLL_INTERVAL,
-            timeout: Countdown::new(KILL_TIMEOUT, SWEEP_INTERVAL_MAX, now),
-        };
-    }
-
     /// Gives up once every child has refused SIGKILL, or has survived it for [`KILL_TIMEOUT`]. A
-    /// process that cannot be found becomes a child when its parent dies, and restarts that time.
+    /// process that cannot be found becomes a child when its parent dies, and restarts that time, up
+    /// to [`KILLING_MAX`].
     fn handle_swept(&mut self, sweep: Sweep, now: Moment) -> Vec<Action> {
-        let Phase::Killing { sweep_at, timeout } = &mut self.phase else {
+        let Phase::Killing {
+            sweep_at,
+            timeout,
+            limit,
+        } = &mut self.phase
+        else {
             return Vec::new();
         };
-        match sweep {
-            Sweep::NewChild => self.restart_kill_timeout(now),
-            Sweep::NoNewChild if timeout.is_over() => {
-                return self.finish(Action::SendNames(Listing::Stuck));
-            }
-            Sweep::NoNewChild => *sweep_at = now + POLL_INTERVAL,
+        if sweep == Sweep::NewChild {
+            *timeout = Countdown::new(KILL_TIMEOUT, SWEEP_INTERVAL_MAX, now);
         }
+        if timeout.is_over() || limit.is_over() {
+            return self.finish(Action::SendNames(Listing::Stuck));
+        }
+        *sweep_at = now + POLL_INTERVAL;
         Vec::new()
     }
 

@@ -4,7 +4,7 @@ use redlock_console::processes::Sweep;
 use rustix::process::Signal;
 
 use super::super::guardian_protocol::Delivery;
-use super::super::guardian_state::{Action, Event, GuardianState};
+use super::super::guardian_state::{Action, Event, GuardianState, Listing};
 use super::super::job_state;
 use super::super::policy::GuardianConfig;
 use super::{
@@ -95,6 +95,7 @@ impl SupervisorModel {
         let names = found.iter().map(ToString::to_string);
         match action {
             Action::Send(message) => world.to_tool.push_back(Some(message)),
+            Action::SendNames(Listing::Stuck) if self.mistake == Some(Mistake::NeverGivesUp) => {}
             Action::SendNames(listing) => {
                 let message = listing.to_message(names.collect());
                 world.to_tool.push_back(Some(message));
@@ -138,12 +139,14 @@ impl SupervisorModel {
                     sweep = Sweep::NewChild;
                 }
             }
+            if self.mortality(index) == Mortality::Spawns {
+                sweep = Sweep::NewChild;
+            }
         }
-        match self.mistake {
-            Some(Mistake::OneTimeoutForAll) => Sweep::NoNewChild,
-            Some(Mistake::NeverGivesUp) => Sweep::NewChild,
-            Some(Mistake::LeaseIgnored | Mistake::WorkMustBeSeen) | None => sweep,
+        if self.mistake == Some(Mistake::OneTimeoutForAll) {
+            return Sweep::NoNewChild;
         }
+        sweep
     }
 }
 

@@ -69,6 +69,8 @@ enum Mortality {
     Stuck,
     /// It belongs to another user, and gets no signal.
     Refuses,
+    /// It survives, and each SIGKILL finds a new orphan that it has started.
+    Spawns,
 }
 
 /// What the descendant is.
@@ -101,7 +103,7 @@ enum Mistake {
     OneTimeoutForAll,
     /// Processes count as work only if the guardian has found them running.
     WorkMustBeSeen,
-    /// The guardian waits for a process that SIGKILL does not end.
+    /// The tool waits for a process that SIGKILL does not end.
     NeverGivesUp,
 }
 
@@ -439,7 +441,9 @@ impl SupervisorModel {
             let is_hopeless = match (world.processes[index], self.mortality(index)) {
                 (Process::Exited(_) | Process::Reaped, _) => continue,
                 (Process::Killed(_), Mortality::Refuses) => true,
-                (Process::Killed(at), Mortality::Stuck) => at + KILL_TIMEOUT <= world.now,
+                (Process::Killed(at), Mortality::Stuck | Mortality::Spawns) => {
+                    at + KILL_TIMEOUT <= world.now
+                }
                 (Process::Running, _) | (Process::Killed(_), Mortality::Dies) => false,
             };
             if !(is_detached || is_hopeless && tool.is_last()) {

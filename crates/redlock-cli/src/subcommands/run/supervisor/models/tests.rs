@@ -144,6 +144,8 @@ fn the_rules_hold_for_processes_that_hide_or_survive_sigkill() {
         &[0, 74, 124],
     );
     assert_safe(scenario(&[], hidden_and_stuck), &[0, 74, 124]);
+    let spawns = |it: &mut Scenario| it.descendant = Mortality::Spawns;
+    assert_safe(scenario(&[], spawns), &[0, 74, 124]);
     assert_safe(
         scenario(&[], |it| it.command = Mortality::Refuses),
         &[0, 74, 124],
