@@ -28,6 +28,9 @@ use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
 /// How long descendants may take to exit by themselves after the command has exited: long enough to
 /// drain a pipe. Also the interval between searches for background work.
 pub(super) const LINGER: Duration = Duration::from_millis(500);
+/// After a pause, the wait for a renewal takes at most one in this many parts of the time that is left
+/// for stopping.
+const RENEWAL_WAIT_PARTS: u32 = 10;
 /// A longer time between two rounds of SIGKILL is a pause, in which the processes could not die.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long SIGKILL is repeated at most, because a process that survives it can start others forever.
@@ -98,6 +101,8 @@ pub(super) struct GuardianState {
     policy: TerminationPolicy,
     hold_until: Option<Moment>,
     lease_until: Moment,
+    /// The end of the wait for a renewal, if a pause has outlasted the deadline of this lease.
+    renewal_wait_end: Option<Moment>,
     phase: Phase,
     /// When `kill_after` has passed since the first SIGTERM that it applies to.
     kill_at: Option<Moment>,
@@ -169,6 +174,7 @@ impl GuardianState {
             policy: config.policy,
             hold_until: max_hold.map(|max_hold| config.began.saturating_add(max_hold)),
             lease_until: config.lease_until,
+            renewal_wait_end: None,
             phase: Phase::Running,
             kill_at: None,
             ending_signals: 0,
@@ -192,6 +198,7 @@ impl GuardianState {
         match event {
             Event::Message(ToGuardian::LeaseUntil(until)) => {
                 self.lease_until = until;
+                self.renewal_wait_end = None;
                 Vec::new()
             }
             Event::Message(ToGuardian::Signal(number, delivery)) => {
@@ -222,7 +229,7 @@ impl GuardianState {
 
     /// The timers of the current phase. If several are due, the first one fires.
     fn timers(&self) -> impl Iterator<Item = (Timer, Moment)> + use<> {
-        let deadline = self.lease_until.saturating_sub(self.policy.reserve());
+        let deadline = self.renewal_wait_end.unwrap_or(self.deadline());
         let deadline = Some((Timer::Deadline, deadline));
         let overdue = self.kill_at.map(|at| (Timer::Overdue, at));
         let kill = |at| (Timer::Kill, at);
@@ -244,6 +251,24 @@ impl GuardianState {
         timers.into_iter().flatten()
     }
 
+    fn deadline(&self) -> Moment {
+        self.lease_until.saturating_sub(self.policy.reserve())
+    }
+
+    /// Begins to wait for a renewal, once per lease, and returns whether it has. A late timer shows a
+    /// pause of the host, in which the tool could not renew either. The wait is no longer than the
+    /// timer was late, so that a punctual timer takes nothing from the time for stopping.
+    fn await_renewal(&mut self, now: Moment) -> bool {
+        let lateness = now.saturating_sub(self.deadline());
+        let time_to_stop = self.lease_until.saturating_sub(now + KILL_MARGIN);
+        let wait = lateness.min(time_to_stop / RENEWAL_WAIT_PARTS);
+        let begins = self.renewal_wait_end.is_none() && !wait.is_zero();
+        if begins {
+            self.renewal_wait_end = Some(now + wait);
+        }
+        begins
+    }
+
     /// The latest time for SIGKILL. A renewal after SIGTERM postpones it, so that the command keeps
     /// all of `kill_after`. Without the tool, nobody renews the lease, so it always applies.
     fn last_chance(&self) -> Option<Moment> {
@@ -254,7 +279,12 @@ impl GuardianState {
     fn handle_timer(&mut self, timer: Timer, now: Moment) -> Vec<Action> {
         let reason = match timer {
             Timer::MaxHold => Action::Send(FromGuardian::HeldTooLong),
-            Timer::Deadline => Action::Send(FromGuardian::DeadlinePassed),
+            Timer::Deadline => {
+                if self.await_renewal(now) {
+                    return Vec::new();
+                }
+                Action::Send(FromGuardian::DeadlinePassed)
+            }
             Timer::LingerEnd => Action::SendNames(Listing::Left),
             Timer::Overdue => return vec![Action::SendNames(Listing::Overdue), self.kill(now)],
             Timer::Search => return vec![self.find_work()],

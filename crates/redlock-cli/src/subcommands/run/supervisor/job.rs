@@ -128,8 +128,8 @@ impl Job<'_> {
         let loss = self.guard.check().err();
         if loss.is_none() {
             self.client.report.notice(format_args!(
-                "the lock on {key:?} was not renewed in time to keep the command running. The \
-                 nodes or this host were unresponsive for most of the TTL; see --ttl"
+                "the lock on {key:?} had not expired, but only the time for stopping the command \
+                 was left. The nodes or this host were unresponsive for most of the TTL; see --ttl"
             ));
         }
         Failure::LockLost {

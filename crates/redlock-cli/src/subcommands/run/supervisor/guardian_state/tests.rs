@@ -1,24 +1,30 @@
-//! The cost of the guardian's actions, which the model does not have.
+//! What the model does not have: the cost of actions, and times between the points of its grid.
 
 use super::*;
 
-#[test]
-fn a_backlog_of_signals_to_all_processes_is_sent_once_before_sigkill() {
-    let second = Duration::from_secs(1);
-    let mut state = GuardianState::new(GuardianConfig {
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Has its deadline at 2 s, and its last chance for SIGKILL at 3 s.
+fn guardian() -> GuardianState {
+    GuardianState::new(GuardianConfig {
         policy: TerminationPolicy {
-            kill_after: second,
-            lead_time: second,
+            kill_after: SECOND,
+            lead_time: SECOND + KILL_MARGIN,
             may_outlast_lease: false,
             max_hold: None,
             kills_after_forwarded_term: false,
             leave_running: false,
-            background_wait: second,
+            background_wait: SECOND,
             signal_descendants: true,
         },
         began: Moment::ZERO,
-        lease_until: second * 3,
-    });
+        lease_until: SECOND * 3 + KILL_MARGIN,
+    })
+}
+
+#[test]
+fn a_backlog_of_signals_to_all_processes_is_sent_once_before_sigkill() {
+    let mut state = guardian();
     let mut handle_backlog = |now| -> Vec<_> {
         let signal = ToGuardian::Signal(Signal::TERM.as_raw(), Delivery::Forward);
         let events = vec![Event::Message(signal); 200].into_iter();
@@ -26,7 +32,27 @@ fn a_backlog_of_signals_to_all_processes_is_sent_once_before_sigkill() {
         events.flat_map(|event| state.handle(event, now)).collect()
     };
     let forward = Action::SignalAll(Signal::TERM);
-    assert_eq!(handle_backlog(second), std::slice::from_ref(&forward));
+    assert_eq!(handle_backlog(SECOND), std::slice::from_ref(&forward));
     let reason = Action::Send(FromGuardian::DeadlinePassed);
-    assert_eq!(handle_backlog(second * 3), [forward, reason, Action::Kill]);
+    assert_eq!(handle_backlog(SECOND * 3), [forward, reason, Action::Kill]);
+}
+
+/// The host pauses until after the deadline, so the guardian can wake before the tool has renewed.
+#[test]
+fn a_late_deadline_waits_briefly_for_a_renewal() {
+    let millis = Duration::from_millis;
+    let terminate = [
+        Action::Send(FromGuardian::DeadlinePassed),
+        Action::Terminate,
+    ];
+    assert_eq!(guardian().handle(Event::Tick, SECOND * 2), terminate);
+    for (resumed, wait_end) in [(millis(2001), millis(2002)), (millis(2500), millis(2550))] {
+        let mut state = guardian();
+        assert_eq!(state.handle(Event::Tick, resumed), []);
+        assert_eq!(state.wake_at(), Some(wait_end));
+        assert_eq!(state.clone().handle(Event::Tick, wait_end), terminate);
+        let renewal = Event::Message(ToGuardian::LeaseUntil(SECOND * 6));
+        state.handle(renewal, resumed);
+        assert_eq!(state.handle(Event::Tick, SECOND * 3), []);
+    }
 }
