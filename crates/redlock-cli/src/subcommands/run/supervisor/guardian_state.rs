@@ -311,8 +311,13 @@ impl GuardianState {
         if signal == Signal::TERM && self.policy.kills_after_forwarded_term {
             self.start_kill_timer(now);
         }
+        let is_awaiting = matches!(self.phase, Phase::Awaiting(_));
+        let kills_unnoticed = !ENDING.contains(&signal) && signal != Signal::WINCH;
         match delivery {
             Delivery::Done => Vec::new(),
+            // The signal is meant for a command that has exited. It would kill background work that
+            // has no handler, and nothing would report that.
+            Delivery::Forward if is_awaiting && kills_unnoticed => Vec::new(),
             // A backlog of signals to a large group would delay SIGKILL. The kernel merges pending
             // signals too.
             Delivery::Forward if self.broadcast.contains(&signal.as_raw()) => Vec::new(),

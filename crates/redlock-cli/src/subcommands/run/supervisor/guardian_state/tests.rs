@@ -1,4 +1,4 @@
-//! What the model does not have: the cost of actions, and times between the points of its grid.
+//! What the model does not have: the cost of actions, reload signals, and times off its grid.
 
 use super::*;
 
@@ -54,5 +54,21 @@ fn a_late_deadline_waits_briefly_for_a_renewal() {
         let renewal = Event::Message(ToGuardian::LeaseUntil(SECOND * 6));
         state.handle(renewal, resumed);
         assert_eq!(state.handle(Event::Tick, SECOND * 3), []);
+    }
+}
+
+#[test]
+fn background_work_gets_no_signal_that_kills_it_without_failing_the_run() {
+    let mut state = guardian();
+    state.handle(Event::CommandExited(0), SECOND);
+    for (signal, is_forwarded) in [
+        (Signal::USR1, false),
+        (Signal::USR2, false),
+        (Signal::WINCH, true),
+        (Signal::HUP, true),
+    ] {
+        let message = ToGuardian::Signal(signal.as_raw(), Delivery::Forward);
+        let expected = Vec::from_iter(is_forwarded.then_some(Action::SignalAll(signal)));
+        assert_eq!(state.handle(Event::Message(message), SECOND), expected);
     }
 }
