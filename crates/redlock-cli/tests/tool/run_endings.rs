@@ -52,8 +52,10 @@ const KILL_LATER: &str = "--kill-after=3s";
 const LOSE: &str = "touch linger; redlock break --yes k";
 /// Both are stopped first, so that neither can act between the two kills. The guardian is killed first: the
 /// kernel continues a stopped process whose parent has died.
-const KILL_BOTH: &str = "kill -STOP $guardian $tool
-    until grep -q stopped /proc/$guardian/status && grep -q stopped /proc/$tool/status; do :; done
+const KILL_BOTH: &str = "for process in $tool $guardian; do
+        kill -STOP $process
+        until grep -q stopped /proc/$process/status; do :; done
+    done
     kill -KILL $guardian $tool";
 
 #[rustfmt::skip]

@@ -46,7 +46,8 @@ pub(super) enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Send(ToGuardian),
-    /// Send SIGCONT to the guardian, which must act now even if somebody has stopped it.
+    /// Send SIGCONT to the guardian. If somebody has stopped it, it would neither forward a signal nor
+    /// notice the command's exit, while the lock is renewed forever.
     ResumeGuardian,
     KillGuardian,
     /// Run the guardian's state machine in this process. Later messages go there.
@@ -299,8 +300,7 @@ impl JobState {
         {
             actions.push(Action::Notify(Notice::SlowStop));
         }
-        let is_urgent = lease_left <= Some(self.config.policy.reserve());
-        if matches!(self.phase, Phase::Guarded(_)) && is_urgent {
+        if matches!(self.phase, Phase::Guarded(_)) {
             actions.push(Action::ResumeGuardian);
         }
         if matches!(self.phase, Phase::Guarded(Some(at)) if at <= now) {
