@@ -7,6 +7,7 @@ use std::task::Poll;
 use nix::sys::signal::{self, SigSet};
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
+use tokio::task::yield_now;
 
 use crate::failure::Failure;
 
@@ -76,6 +77,20 @@ impl Signals {
                 .iter_mut()
                 .find_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
             arrived.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+
+    /// Returns the signals that this process has received, and that [`next`](Self::next) has not
+    /// returned. Cancel safe.
+    pub async fn take_arrived(&mut self) -> Vec<Signal> {
+        // The runtime learns of a signal only when it polls for IO.
+        yield_now().await;
+        poll_fn(|cx| {
+            let streams = self.0.iter_mut();
+            let arrived = streams
+                .filter_map(|(signal, stream)| stream.poll_recv(cx).is_ready().then_some(*signal));
+            Poll::Ready(arrived.collect())
         })
         .await
     }

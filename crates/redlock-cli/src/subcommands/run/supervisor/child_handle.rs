@@ -144,6 +144,7 @@ impl Command {
             if let Some(status) = self.descendants.reap() {
                 break Some(FromGuardian::Ended(CommandExit {
                     status,
+                    at: now(),
                     ending_signals: 0,
                 }));
             }

@@ -77,6 +77,8 @@ pub(super) enum FromGuardian {
 pub(super) struct CommandExit {
     /// The raw `waitpid` status.
     pub(super) status: i32,
+    /// When the command was reaped.
+    pub(super) at: Moment,
     /// How many [ending signals](redlock_console::signals::ENDING) the guardian had received by then.
     /// Later ones have not reached the command, but may have reached its background processes.
     pub(super) ending_signals: u32,

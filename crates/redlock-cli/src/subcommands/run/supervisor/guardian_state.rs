@@ -341,6 +341,7 @@ impl GuardianState {
             && !self.policy.background_wait.is_zero();
         let ended = Action::Send(FromGuardian::Ended(CommandExit {
             status,
+            at: now,
             ending_signals: self.ending_signals,
         }));
         if awaits_work {

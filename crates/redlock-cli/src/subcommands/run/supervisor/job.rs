@@ -91,9 +91,16 @@ impl Job<'_> {
                 signal = events.signals.next() => Some(Event::Signal(signal, command.delivery_of(signal))),
                 () = sleep_towards(wake_at) => None,
             };
+            let mut inputs = Vec::new();
+            if matches!(event, Some(Event::Message(_))) {
+                for signal in events.signals.take_arrived().await {
+                    inputs.push(Event::Signal(signal, command.delivery_of(signal)));
+                }
+            }
+            inputs.extend(event);
             let now = now();
             let lease_left = self.guard.is_valid().then(|| self.guard.remaining());
-            for event in event.into_iter().chain([Event::Tick(lease_left)]) {
+            for event in inputs.into_iter().chain([Event::Tick(lease_left)]) {
                 for action in state.handle(event, now) {
                     self.perform(action, &mut command, terminal.as_ref());
                 }

@@ -11,7 +11,8 @@ use rustix::process::Signal;
 use super::Moment;
 use super::countdown::Countdown;
 use super::ending::{Ending, Interruption};
-use super::guardian_protocol::{BackgroundLimit, Delivery, FromGuardian, ToGuardian};
+use super::guardian_protocol::{BackgroundLimit, CommandExit, Delivery, FromGuardian, ToGuardian};
+use super::guardian_state::LINGER;
 use super::policy::{GuardianConfig, TerminationPolicy};
 
 /// How long after a forwarded SIGTERM a command that still runs is reported: well before
@@ -35,6 +36,7 @@ const DEADLINE_CHANGE_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
+    /// The driver first reports the signals that have arrived, because one may have caused the message.
     Message(FromGuardian),
     GuardianDied,
     Signal(Signal, Delivery),
@@ -111,7 +113,10 @@ enum Work {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct SignalLog {
     has_any: bool,
-    has_term: bool,
+    first_term_at: Option<Moment>,
+    /// Whether SIGTERM came while the command ran. The command then decides what must finish, and
+    /// its background processes are no work.
+    has_stopped_command: bool,
     /// How many of the [`ENDING`] signals have arrived, and the last of them.
     ending: u32,
     last_ending: Option<i32>,
@@ -191,12 +196,12 @@ impl JobState {
 
     fn handle_message(&mut self, message: FromGuardian, now: Moment) -> Vec<Action> {
         let notify = |notice| vec![Action::Notify(notice)];
+        let is_stopped = self.signals.has_stopped_command;
         match message {
             FromGuardian::Started(_) | FromGuardian::NotStarted(_) => {}
-            FromGuardian::Ended(exit) => {
-                self.ending.status = Some(exit.status);
-                self.signals.in_time = exit.ending_signals;
-            }
+            FromGuardian::Ended(exit) => self.handle_command_exit(exit),
+            FromGuardian::WorkFound(_) | FromGuardian::Awaited(_) if is_stopped => {}
+            FromGuardian::CutShort(names, _) if is_stopped => return notify(Notice::Left(names)),
             FromGuardian::DeadlinePassed => self.interrupt(Interruption::LockLost, now),
             FromGuardian::HeldTooLong => self.interrupt(Interruption::HeldTooLong, now),
             FromGuardian::WorkFound(names) => self.work = Work::Running(names),
@@ -217,6 +222,18 @@ impl JobState {
             }
         }
         Vec::new()
+    }
+
+    /// If all processes get SIGTERM, as from systemd, the command can exit before the guardian has heard
+    /// of that signal. Our own SIGTERM then precedes the guardian's report. That order proves nothing if
+    /// the report has waited for long, as during a pause of this process.
+    fn handle_command_exit(&mut self, exit: CommandExit) {
+        self.ending.status = Some(exit.status);
+        let signals = &mut self.signals;
+        signals.in_time = exit.ending_signals;
+        signals.has_stopped_command = signals
+            .first_term_at
+            .is_some_and(|at| at < exit.at + LINGER);
     }
 
     fn interrupt(&mut self, interruption: Interruption, now: Moment) {
@@ -255,7 +272,8 @@ impl JobState {
             signals.ending = signals.ending.saturating_add(1);
             signals.last_ending = Some(signal.as_raw());
         }
-        if signal == Signal::TERM && !std::mem::replace(&mut signals.has_term, true) {
+        if signal == Signal::TERM && signals.first_term_at.is_none() {
+            signals.first_term_at = Some(now);
             self.slow_stop_at = Some(now + SLOW_STOP);
         }
         if !self.has_processes() {

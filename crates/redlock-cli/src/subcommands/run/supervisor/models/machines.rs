@@ -25,16 +25,26 @@ impl SupervisorModel {
         };
         world.has_resumed = false;
         world.is_poll_due = false;
-        let event = if step == Step::ToolReceives {
-            let message = world.to_tool.pop_front().flatten();
-            Some(message.map_or(Event::GuardianDied, Event::Message))
-        } else if step == Step::ToolSeesSignal {
-            let signal = world.signals.pop_front().and_then(Signal::from_named_raw);
-            signal.map(|signal| Event::Signal(signal, Delivery::Forward))
+        let signal_count = if step == Step::ToolSeesSignal {
+            1
+        } else if step == Step::ToolReceives
+            && self.mistake != Some(Mistake::MessageOvertakesSignal)
+        {
+            world.signals.len()
         } else {
-            None
+            0
         };
-        for event in event.into_iter().chain([Event::Tick(world.lease_left())]) {
+        let signals = world.signals.drain(..signal_count);
+        let signals = signals.filter_map(Signal::from_named_raw);
+        let mut events: Vec<_> = signals
+            .map(|it| Event::Signal(it, Delivery::Forward))
+            .collect();
+        if step == Step::ToolReceives {
+            let message = world.to_tool.pop_front().flatten();
+            events.push(message.map_or(Event::GuardianDied, Event::Message));
+        }
+        events.push(Event::Tick(world.lease_left()));
+        for event in events {
             for action in tool.handle(event, world.now) {
                 match action {
                     Action::Send(message) => {
@@ -100,13 +110,10 @@ impl SupervisorModel {
                 let message = listing.to_message(names.collect());
                 world.to_tool.push_back(Some(message));
             }
-            Action::SignalCommand(signal) | Action::SignalAll(signal) => {
-                if found.contains(&COMMAND) {
-                    world.record.has_forwarded_term |= signal == Signal::TERM;
-                } else if action == Action::SignalAll(signal) {
-                    self.record_signal(world, DESCENDANT);
-                }
+            Action::SignalAll(_) if !found.contains(&COMMAND) => {
+                self.record_signal(world, DESCENDANT);
             }
+            Action::SignalCommand(_) | Action::SignalAll(_) | Action::TerminateFeeders => {}
             Action::Terminate => {
                 world.search = None;
                 for index in found {
@@ -123,7 +130,6 @@ impl SupervisorModel {
                 let result = Event::WorkSearched(work.into_iter().collect());
                 world.search.get_or_insert(result);
             }
-            Action::TerminateFeeders => {}
             Action::Kill => world.search = Some(Event::Swept(self.kill(world, &found))),
         }
     }

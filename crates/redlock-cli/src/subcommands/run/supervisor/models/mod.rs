@@ -23,7 +23,7 @@ use stateright::{Model, Property};
 use self::machines::collect_events;
 use super::Moment;
 use super::ending::{MinimumHold, Verdict};
-use super::guardian_protocol::FromGuardian;
+use super::guardian_protocol::{BackgroundLimit, FromGuardian};
 use super::guardian_state::{self, GuardianState, LINGER};
 use super::job_state::{GUARDIAN_GRACE_PERIOD, JobState};
 use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
@@ -38,6 +38,8 @@ const RUN_MAX: Duration = Duration::from_secs(40);
 const KILLS_IN_TIME: &str = "SIGKILL is sent before the lease ends, or at once after a pause";
 const KEEPS_LOCK: &str = "the job does not end beside a process that SIGKILL may still end";
 const ADMITS_CUT: &str = "a run whose work was cut short does not exit with 0";
+const COMMAND_DECIDES: &str =
+    "without a pause, a command that was running at SIGTERM decides the exit code";
 const ENDS: &str = "every run ends";
 
 struct SupervisorModel {
@@ -105,6 +107,8 @@ enum Mistake {
     WorkMustBeSeen,
     /// The tool waits for a process that SIGKILL does not end.
     NeverGivesUp,
+    /// The tool reads a message before a signal that has arrived earlier.
+    MessageOvertakesSignal,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -182,7 +186,11 @@ struct World {
 struct Record {
     has_sent_kill: bool,
     is_tool_killed: bool,
-    has_forwarded_term: bool,
+    /// Whether SIGTERM came while the command ran.
+    has_term_in_time: bool,
+    /// Whether SIGTERM came before the command's exit was known. No observer can tell that from a
+    /// SIGTERM in time.
+    has_term_before_report: bool,
     is_work_cut: bool,
     has_ended: bool,
     broken: Option<&'static str>,
@@ -257,6 +265,7 @@ impl Model for SupervisorModel {
             Property::always(KILLS_IN_TIME, |_, world| keeps(world, KILLS_IN_TIME)),
             Property::always(KEEPS_LOCK, |_, world| keeps(world, KEEPS_LOCK)),
             Property::always(ADMITS_CUT, |_, world| keeps(world, ADMITS_CUT)),
+            Property::always(COMMAND_DECIDES, |_, world| keeps(world, COMMAND_DECIDES)),
             Property::always(ENDS, |_, world| keeps(world, ENDS)),
         ]
     }
@@ -358,9 +367,9 @@ impl SupervisorModel {
                 let command = &mut world.processes[COMMAND];
                 (*command == Process::Running).then(|| *command = Process::Exited(1 << 8))?;
             }
-            Incident::SignalTool(signal) => world.signals.push_back(signal.as_raw()),
+            Incident::SignalTool(signal) => world.signal_tool(signal),
             Incident::SignalAll(signal) => {
-                world.signals.push_back(signal.as_raw());
+                world.signal_tool(signal);
                 // While the command runs, the fate of its work is its own business.
                 if !world.processes[COMMAND].is_alive() {
                     self.record_signal(world, DESCENDANT);
@@ -386,7 +395,7 @@ impl SupervisorModel {
         let is_work = self.scenario.role != Role::Daemon
             && !self.scenario.policy.background_wait.is_zero()
             && !self.scenario.policy.leave_running
-            && !world.record.has_forwarded_term;
+            && !world.record.has_term_before_report;
         world.record.is_work_cut |= world.processes[index].is_alive()
             && self.mortality(index) != Mortality::Refuses
             && (index == COMMAND || is_work);
@@ -459,6 +468,10 @@ impl SupervisorModel {
         if exit == Exit::SUCCESS && world.record.is_work_cut {
             world.record.broken = Some(ADMITS_CUT);
         }
+        let is_overruled = matches!(tool.ending().cut_by, Some(BackgroundLimit::Signal(_)));
+        if is_overruled && world.record.has_term_in_time && world.may_pause {
+            world.record.broken = Some(COMMAND_DECIDES);
+        }
     }
 }
 
@@ -498,6 +511,18 @@ impl World {
         !self.to_guardian.is_empty()
             || (has_exits && self.search.is_none())
             || wake_at.is_some_and(|at| at <= self.now)
+    }
+
+    fn signal_tool(&mut self, signal: Signal) {
+        self.signals.push_back(signal.as_raw());
+        if signal == Signal::TERM {
+            let command = self.processes[COMMAND];
+            let is_just_reported = self.to_tool.iter().any(
+                |message| matches!(message, Some(FromGuardian::Ended(exit)) if exit.at == self.now),
+            );
+            self.record.has_term_in_time = command.is_alive();
+            self.record.has_term_before_report = command != Process::Reaped || is_just_reported;
+        }
     }
 
     fn end_guardian(&mut self) {

@@ -169,6 +169,11 @@ fn each_rule_finds_its_mistake() {
         (
             Mistake::WorkMustBeSeen,
             ADMITS_CUT,
+            scenario(&[SignalAll(Signal::HUP)], |_| {}),
+        ),
+        (
+            Mistake::MessageOvertakesSignal,
+            COMMAND_DECIDES,
             scenario(&[SignalAll(Signal::TERM)], |_| {}),
         ),
         (Mistake::NeverGivesUp, ENDS, scenario(&[], hidden_and_stuck)),
