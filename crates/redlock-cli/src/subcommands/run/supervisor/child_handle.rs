@@ -5,21 +5,22 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::mem::DropGuard;
 use std::os::unix::net;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::ExitStatus;
+use std::os::unix::process::CommandExt as _;
+use std::process::Child;
 use std::time::Duration;
 
 use nix::unistd::{self, getpgid, getpgrp, tcgetpgrp};
 use redlock_console::Failure;
-use redlock_console::processes::{Descendants, Reaped, Reaper};
+use redlock_console::processes::{Descendants, Reaper};
 use redlock_quorum::Guard;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::guardian_driver::GuardianDriver;
-use super::guardian_protocol::{Channel, CommandExit, Delivery, FromGuardian, ToGuardian};
+use super::guardian_protocol::{Channel, CommandExit, Delivery, FromGuardian, GoAhead, ToGuardian};
 use super::guardian_state::Event;
 use super::job::EnvVariable;
 use super::platform::{
@@ -59,6 +60,8 @@ impl Command {
     /// Starts the guardian, which starts `command`, a program and its arguments. The command
     /// inherits our stdin, stdout and stderr. If there is a terminal, the command also joins our
     /// process group, so that keyboard signals reach it.
+    ///
+    /// If this fails or is cancelled, the command does not start.
     pub(super) async fn start(
         command: &[OsString],
         guard: &Guard,
@@ -107,16 +110,21 @@ impl Command {
         if group != Some(GROUP_OUTSIDE_NAMESPACE) {
             guardian.process_group(0);
         }
-        let guardian = Pid::from_child(&guardian.spawn().map_err(failed)?);
-        let stream = accept_guardian(&listener, guardian, reaper)
+        // A guardian that was not accepted would only print an error of its own.
+        let mut guardian = DropGuard::new(guardian.spawn().map_err(failed)?, |mut guardian| {
+            let _ = guardian.kill();
+        });
+        let stream = accept_guardian(&listener, &mut guardian, reaper)
             .await
             .map_err(failed)?;
+        let mut channel = Channel::new(stream).await;
+        channel.send(&GoAhead);
         Ok(Self {
-            channel: Channel::new(stream).await,
+            channel,
             listener,
             socket,
             program,
-            guardian,
+            guardian: Pid::from_child(&DropGuard::dismiss(guardian)),
             has_own_group: group.is_none(),
             descendants,
             substitute: None,
@@ -210,7 +218,7 @@ impl Drop for Command {
 /// Accepts the guardian's connection. Fails if the guardian exits without connecting, or times out.
 async fn accept_guardian(
     listener: &net::UnixListener,
-    guardian: Pid,
+    guardian: &mut Child,
     reaper: &mut Reaper,
 ) -> io::Result<UnixStream> {
     listener.set_nonblocking(true)?;
@@ -220,18 +228,14 @@ async fn accept_guardian(
             tokio::select! {
                 accepted = accepts.accept() => {
                     let (stream, _) = accepted?;
-                    if is_trusted_peer(&stream, Some(guardian)) {
+                    if is_trusted_peer(&stream, Some(Pid::from_child(guardian))) {
                         return Ok(stream);
                     }
                 }
                 () = reaper.wait_for_child_exit() => {
-                    while let Reaped::Ended(pid, status) = Reaper::try_reap() {
-                        if pid == guardian {
-                            let status = ExitStatus::from_raw(status);
-                            let ended = || io::Error::other(format!(
-                                "it exited immediately with {status}"));
-                            return accept_pending(listener, guardian)?.ok_or_else(ended);
-                        }
+                    if let Some(status) = guardian.try_wait()? {
+                        let text = format!("it exited immediately with {status}");
+                        return Err(io::Error::other(text));
                     }
                 }
             }
@@ -240,19 +244,6 @@ async fn accept_guardian(
     timeout(START_TIMEOUT, accepted)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-}
-
-/// Accepts the pending connection of a guardian that has already exited, if there is one. On a busy
-/// machine, command and guardian may both finish before we accept. Their messages can still be read
-/// from the connection.
-fn accept_pending(listener: &net::UnixListener, guardian: Pid) -> io::Result<Option<UnixStream>> {
-    while let Ok((stream, _)) = listener.accept() {
-        if is_trusted_peer(&stream, Some(guardian)) {
-            stream.set_nonblocking(true)?;
-            return Ok(Some(UnixStream::from_std(stream)?));
-        }
-    }
-    Ok(None)
 }
 
 /// The origin of a signal.

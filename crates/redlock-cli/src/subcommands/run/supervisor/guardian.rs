@@ -17,7 +17,7 @@ use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use tokio::net::UnixStream;
 
 use super::guardian_driver::GuardianDriver;
-use super::guardian_protocol::{Channel, FromGuardian};
+use super::guardian_protocol::{Channel, FromGuardian, GoAhead};
 use super::guardian_state::Event;
 use super::now;
 use super::platform::{GROUP_OUTSIDE_NAMESPACE, own_executable_command, socket_address};
@@ -49,6 +49,9 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let _handlers = Signals::listen(ALL)?;
     adopt_orphans();
     let mut channel = Channel::new(connect(&args.socket).map_err(failed)?).await;
+    if channel.receive::<GoAhead>().await.is_none() {
+        return Ok(Exit::SYSTEM);
+    }
     let command = match spawn_command(&args) {
         Ok(command) => command,
         Err(error) => {

@@ -17,7 +17,12 @@ use super::Moment;
 /// A socket's buffer has room for a few hundred.
 const BATCH_MAX: usize = 1024;
 
-/// A message from `redlock run` to the guardian.
+/// The first message to the guardian, which starts no command without it. `redlock run` sends it once
+/// nothing can keep it from supervising the command.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct GoAhead;
+
+/// A later message from `redlock run` to the guardian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum ToGuardian {
     /// The lease deadline. The guardian ends the command by that time unless a later deadline has

@@ -33,15 +33,31 @@ pub(crate) struct Job<'a> {
 
 impl Job<'_> {
     /// Runs the command to completion, and then releases the lock or leaves it to expire. On an
-    /// error, the guard is dropped, so the client releases the lock in the background. The client's
-    /// shutdown waits for that release.
+    /// error, or a signal before the start, the guard is dropped, so the client releases the lock in
+    /// the background. The client's shutdown waits for that release.
     pub(crate) async fn run(
         self,
         command: &[OsString],
         variables: &[EnvVariable],
         events: &mut ProcessEvents,
     ) -> Result<Exit, Failure> {
-        let ending = self.supervise(command, variables, events).await?;
+        // Adopt orphans, so that we can still terminate the command's descendants if the guardian
+        // is killed.
+        adopt_orphans();
+        let terminal = SavedTerminalModes::save();
+        let began = now();
+        let config = GuardianConfig {
+            policy: self.client.termination,
+            began,
+            lease_until: began + self.guard.remaining(),
+        };
+        let start = Command::start(command, &self.guard, variables, config, &mut events.reaper);
+        let command = tokio::select! {
+            biased;
+            signal = events.signals.next_ending() => return Ok(Exit::by_signal(signal)),
+            command = start => command?,
+        };
+        let ending = self.supervise(command, config, terminal, events).await?;
         let status = ending.exit_status();
         match ending.verdict(self.minimum_hold) {
             Verdict::Release(exit) => self.release_lock(status).await.map(|()| exit),
@@ -55,26 +71,16 @@ impl Job<'_> {
         }
     }
 
-    /// Starts the command, and drives [`JobState`] until the command and its descendants have exited,
-    /// or have proved impossible to kill.
+    /// Drives [`JobState`] until the command and its descendants have exited, or have proved
+    /// impossible to kill.
     async fn supervise(
         &self,
-        command: &[OsString],
-        variables: &[EnvVariable],
+        mut command: Command,
+        config: GuardianConfig,
+        terminal: Option<SavedTerminalModes>,
         events: &mut ProcessEvents,
     ) -> Result<Ending, Failure> {
-        // Adopt orphans, so that we can still terminate the command's descendants if the guardian
-        // is killed.
-        adopt_orphans();
-        let terminal = SavedTerminalModes::save();
-        let began = now();
-        let config = GuardianConfig {
-            policy: self.client.termination,
-            began,
-            lease_until: began + self.guard.remaining(),
-        };
         let reaper = &mut events.reaper;
-        let mut command = Command::start(command, &self.guard, variables, config, reaper).await?;
         let mut state = JobState::new(config, events.had_terminal);
         while let Some(wake_at) = state.wake_at() {
             let event = tokio::select! {

@@ -79,6 +79,8 @@ pub(super) struct JobState {
     config: GuardianConfig,
     had_terminal: bool,
     phase: Phase,
+    /// Whether the guardian has reported the start of the command.
+    has_started: bool,
     ending: Ending,
     work: Work,
     signals: SignalLog,
@@ -140,6 +142,7 @@ impl JobState {
             config,
             had_terminal,
             phase: Phase::Guarded(None),
+            has_started: false,
             ending: Ending::default(),
             work: Work::None,
             signals: SignalLog::default(),
@@ -198,7 +201,8 @@ impl JobState {
         let notify = |notice| vec![Action::Notify(notice)];
         let is_stopped = self.signals.has_stopped_command;
         match message {
-            FromGuardian::Started(_) | FromGuardian::NotStarted(_) => {}
+            FromGuardian::Started(_) => self.has_started = true,
+            FromGuardian::NotStarted(_) => {}
             FromGuardian::Ended(exit) => self.handle_command_exit(exit),
             FromGuardian::WorkFound(_) | FromGuardian::Awaited(_) if is_stopped => {}
             FromGuardian::CutShort(names, _) if is_stopped => return notify(Notice::Left(names)),
@@ -281,6 +285,12 @@ impl JobState {
             return Vec::new();
         }
         self.is_last |= matches!(signal, Signal::INT | Signal::TERM);
+        // The terminal cannot have reached a command that did not exist.
+        let delivery = if self.has_started {
+            delivery
+        } else {
+            Delivery::Forward
+        };
         vec![Action::Send(ToGuardian::Signal(signal.as_raw(), delivery))]
     }
 
@@ -391,3 +401,6 @@ impl JobState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
