@@ -24,8 +24,7 @@ use super::guardian_protocol::{Channel, CommandExit, Delivery, FromGuardian, GoA
 use super::guardian_state::Event;
 use super::job::EnvVariable;
 use super::platform::{
-    GROUP_OUTSIDE_NAMESPACE, is_trusted_peer, own_executable_command, random_socket_name,
-    remove_socket, socket_address,
+    is_trusted_peer, own_executable_command, random_socket_name, remove_socket, socket_address,
 };
 use super::policy::GuardianConfig;
 use super::{exec_shim, now};
@@ -81,13 +80,18 @@ impl Command {
         let listener = listener.map_err(Failure::refused(
             "open a socket of the family AF_UNIX for the command's guardian",
         ))?;
-        let group = File::open("/dev/tty").ok().map(|_| getpgrp().as_raw());
+        let has_terminal = File::open("/dev/tty").is_ok();
         // Numbers and flags can always be serialized.
         let config = serde_json::to_string(&config).unwrap_or_default();
         let mut guardian = own_executable_command().map_err(failed)?;
         guardian.args(["run-guardian", "--socket", &socket]);
         guardian.args(["--supervision", &config]);
-        guardian.args(group.map(|group| format!("--group={group}")));
+        if has_terminal {
+            guardian.arg("--on-terminal");
+        } else {
+            // The guardian must survive a signal that kills our process group.
+            guardian.process_group(0);
+        }
         guardian.arg("--").args(command);
         let about_lock = [
             (RESOURCE_VARIABLE, guard.resource().to_owned()),
@@ -104,12 +108,6 @@ impl Command {
                 guardian.env_remove("LISTEN_PIDFDID");
             }
         }
-        // Give the guardian its own process group, so that it survives a signal that kills ours.
-        // The exception is a sandbox in which our group has no id. There, the command can only join
-        // our group by inheriting it from the guardian. So the guardian must stay in our group.
-        if group != Some(GROUP_OUTSIDE_NAMESPACE) {
-            guardian.process_group(0);
-        }
         // A guardian that was not accepted would only print an error of its own.
         let mut guardian = DropGuard::new(guardian.spawn().map_err(failed)?, |mut guardian| {
             let _ = guardian.kill();
@@ -125,7 +123,7 @@ impl Command {
             socket,
             program,
             guardian: Pid::from_child(&DropGuard::dismiss(guardian)),
-            has_own_group: group.is_none(),
+            has_own_group: !has_terminal,
             descendants,
             substitute: None,
             inbox: VecDeque::new(),

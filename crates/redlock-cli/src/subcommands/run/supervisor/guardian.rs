@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt as _;
 use redlock_console::processes::{Descendants, Reaper, adopt_orphans};
 use redlock_console::signals::{ALL, Signals};
 use redlock_console::{Exit, Failure};
-use rustix::process::{Pid, getpid};
+use rustix::process::{Pid, getpid, setsid};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use tokio::net::UnixStream;
 
@@ -20,7 +20,7 @@ use super::guardian_driver::GuardianDriver;
 use super::guardian_protocol::{Channel, FromGuardian, GoAhead};
 use super::guardian_state::Event;
 use super::now;
-use super::platform::{GROUP_OUTSIDE_NAMESPACE, own_executable_command, socket_address};
+use super::platform::{own_executable_command, socket_address};
 use super::policy::GuardianConfig;
 
 /// The options with which `redlock run` starts the guardian.
@@ -32,10 +32,10 @@ pub(crate) struct Args {
     /// As JSON.
     #[arg(long, value_parser = |text: &str| serde_json::from_str::<GuardianConfig>(text))]
     supervision: GuardianConfig,
-    /// The process group that the command joins. 0 means the guardian's own group. Without this
-    /// option, the command gets a new group.
+    /// The guardian has inherited the process group of `redlock run`, and passes it on to the command.
+    /// Without this option, the command gets a new group.
     #[arg(long)]
-    group: Option<i32>,
+    on_terminal: bool,
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
@@ -65,7 +65,13 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     let _ = close_standard_streams();
     channel.send(&FromGuardian::Started(command.as_raw_nonzero().get()));
     let mut descendants = Descendants::default();
-    descendants.set_command(command, args.group.is_none());
+    descendants.set_command(command, !args.on_terminal);
+    if args.on_terminal {
+        // Leave the group, to survive a signal that stops or kills it. Leave the session too: the
+        // kernel ignores Ctrl-Z where no shell can resume the group, but would take a parent in
+        // another group of the same session for a shell.
+        setsid().map_err(io::Error::from).map_err(failed)?;
+    }
     let driver = GuardianDriver::new(args.supervision, descendants);
     supervise(driver, channel, reaper).await;
     Ok(Exit::SUCCESS)
@@ -103,9 +109,8 @@ fn spawn_command(args: &Args) -> io::Result<Pid> {
         .args(["run-exec", "--socket", &args.socket, "--parent"])
         .arg(getpid().as_raw_nonzero().to_string());
     command.arg("--").args(&args.command);
-    let group = args.group;
-    if group != Some(GROUP_OUTSIDE_NAMESPACE) {
-        command.process_group(group.unwrap_or(0));
+    if !args.on_terminal {
+        command.process_group(0);
     }
     Ok(Pid::from_child(&command.spawn()?))
 }

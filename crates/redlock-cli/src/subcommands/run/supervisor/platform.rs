@@ -12,10 +12,6 @@ use rand::rngs::SysRng;
 use redlock_console::Failure;
 use rustix::process::Pid;
 
-/// A process group outside our PID namespace appears to have this id. That happens in sandboxes
-/// such as bwrap and firejail.
-pub(super) const GROUP_OUTSIDE_NAMESPACE: i32 = 0;
-
 /// Generates a random name for the socket to which the guardian and `run-exec` connect.
 pub(super) fn random_socket_name() -> Result<String, Failure> {
     let random = SysRng.try_next_u32().map_err(io::Error::other);
