@@ -47,7 +47,6 @@ pub(super) struct Command {
     socket: String,
     program: OsString,
     guardian: Pid,
-    has_own_group: bool,
     descendants: Descendants,
     /// The guardian's state machine, once this process has taken it over.
     substitute: Option<GuardianDriver>,
@@ -123,7 +122,6 @@ impl Command {
             socket,
             program,
             guardian: Pid::from_child(&DropGuard::dismiss(guardian)),
-            has_own_group: !has_terminal,
             descendants,
             substitute: None,
             inbox: VecDeque::new(),
@@ -155,10 +153,11 @@ impl Command {
                 }));
             }
         };
-        if let Some(FromGuardian::Started(pid)) = message
+        if let Some(FromGuardian::Started { pid, group }) = message
             && let Some(pid) = Pid::from_raw(pid)
         {
-            self.descendants.set_command(pid, self.has_own_group);
+            self.descendants
+                .set_command(pid, group.and_then(Pid::from_raw));
         } else if let Some(FromGuardian::Ended(_)) = message {
             self.descendants.forget_command();
         }

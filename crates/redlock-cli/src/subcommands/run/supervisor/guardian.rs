@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::net;
 use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 
 use redlock_console::processes::{Descendants, Reaper, adopt_orphans};
 use redlock_console::signals::{ALL, Signals};
@@ -52,8 +53,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     if channel.receive::<GoAhead>().await.is_none() {
         return Ok(Exit::SYSTEM);
     }
-    let command = match spawn_command(&args) {
-        Ok(command) => command,
+    let Spawned { command, group } = match spawn_command(&args) {
+        Ok(spawned) => spawned,
         Err(error) => {
             let number = error.raw_os_error().unwrap_or_default();
             channel.send(&FromGuardian::NotStarted(number));
@@ -63,9 +64,12 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     // Close our copies of the standard streams, so that readers of the command's pipes see EOF when
     // the command exits.
     let _ = close_standard_streams();
-    channel.send(&FromGuardian::Started(command.as_raw_nonzero().get()));
+    channel.send(&FromGuardian::Started {
+        pid: command.as_raw_pid(),
+        group: group.map(Pid::as_raw_pid),
+    });
     let mut descendants = Descendants::default();
-    descendants.set_command(command, !args.on_terminal);
+    descendants.set_command(command, group);
     if args.on_terminal {
         // Leave the group, to survive a signal that stops or kills it. Leave the session too: the
         // kernel ignores Ctrl-Z where no shell can resume the group, but would take a parent in
@@ -103,16 +107,55 @@ fn connect(socket: &str) -> io::Result<UnixStream> {
     UnixStream::from_std(stream)
 }
 
-fn spawn_command(args: &Args) -> io::Result<Pid> {
+struct Spawned {
+    command: Pid,
+    /// The process group that was made for the command.
+    group: Option<Pid>,
+}
+
+fn spawn_command(args: &Args) -> io::Result<Spawned> {
     let mut command = own_executable_command()?;
     command
         .args(["run-exec", "--socket", &args.socket, "--parent"])
         .arg(getpid().as_raw_nonzero().to_string());
     command.arg("--").args(&args.command);
     if !args.on_terminal {
-        command.process_group(0);
+        return spawn_in_new_group(&mut command);
     }
-    Ok(Pid::from_child(&command.spawn()?))
+    Ok(Spawned {
+        command: Pid::from_child(&command.spawn()?),
+        group: None,
+    })
+}
+
+/// Spawns `command` in a new process group that it does not lead. A leader cannot start a session, so
+/// `setsid work` would fork and exit, and its work would count as a daemon.
+///
+/// The leader is a process that is killed at once. Its group exists until it is reaped.
+#[cfg(target_os = "linux")]
+fn spawn_in_new_group(command: &mut Command) -> io::Result<Spawned> {
+    let mut leader = own_executable_command()?;
+    leader.arg("--version").stdout(std::process::Stdio::piped());
+    let mut leader = leader.process_group(0).spawn()?;
+    let _ = leader.kill();
+    let group = Pid::from_child(&leader);
+    let spawned = command.process_group(group.as_raw_pid()).spawn();
+    let _ = leader.wait();
+    Ok(Spawned {
+        command: Pid::from_child(&spawned?),
+        group: Some(group),
+    })
+}
+
+/// Spawns `command` as the leader of a new process group. Here nothing else would show that the group's
+/// id has not passed to another program.
+#[cfg(not(target_os = "linux"))]
+fn spawn_in_new_group(command: &mut Command) -> io::Result<Spawned> {
+    let command = Pid::from_child(&command.process_group(0).spawn()?);
+    Ok(Spawned {
+        command,
+        group: Some(command),
+    })
 }
 
 fn close_standard_streams() -> io::Result<()> {

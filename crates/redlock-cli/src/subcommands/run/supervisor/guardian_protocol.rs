@@ -45,8 +45,12 @@ pub(super) enum Delivery {
 /// A message from the guardian to `redlock run`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum FromGuardian {
-    /// The command has started with this process id.
-    Started(i32),
+    /// The command has started.
+    Started {
+        pid: i32,
+        /// The command's process group, unless it shares that of `redlock run`.
+        group: Option<i32>,
+    },
     /// The command's process could not be spawned. Holds the OS error number.
     NotStarted(i32),
     /// The command has exited. Its descendants may still be running.

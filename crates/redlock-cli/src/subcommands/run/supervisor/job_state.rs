@@ -201,7 +201,7 @@ impl JobState {
         let notify = |notice| vec![Action::Notify(notice)];
         let is_stopped = self.signals.has_stopped_command;
         match message {
-            FromGuardian::Started(_) => self.has_started = true,
+            FromGuardian::Started { .. } => self.has_started = true,
             FromGuardian::NotStarted(_) => {}
             FromGuardian::Ended(exit) => self.handle_command_exit(exit),
             FromGuardian::WorkFound(_) | FromGuardian::Awaited(_) if is_stopped => {}

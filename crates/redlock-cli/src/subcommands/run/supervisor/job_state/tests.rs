@@ -22,6 +22,10 @@ fn ctrl_c_is_forwarded_only_if_it_precedes_the_start_of_the_command() {
         let actions = state.handle(Event::Signal(Signal::INT, Delivery::Done), second);
         let message = ToGuardian::Signal(Signal::INT.as_raw(), delivery);
         assert_eq!(actions, [Action::Send(message)]);
-        state.handle(Event::Message(FromGuardian::Started(2)), second);
+        let started = FromGuardian::Started {
+            pid: 2,
+            group: None,
+        };
+        state.handle(Event::Message(started), second);
     }
 }
