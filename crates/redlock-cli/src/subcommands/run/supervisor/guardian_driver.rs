@@ -119,12 +119,10 @@ impl GuardianDriver {
                 Action::Terminate => {
                     self.broadcast(Signal::TERM);
                     self.broadcast(Signal::CONT);
-                    self.work_search = Search::Idle;
                 }
                 Action::Kill => {
                     self.descendants.kill_groups();
                     self.request().has_kill = true;
-                    self.work_search = Search::Idle;
                 }
                 Action::FindWork => self.work_search.start(self.descendants.search_background()),
                 Action::TerminateFeeders => {

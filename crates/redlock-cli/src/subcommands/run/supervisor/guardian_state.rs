@@ -378,7 +378,11 @@ impl GuardianState {
 
     fn handle_work_searched(&mut self, names: Vec<String>, now: Moment) -> Vec<Action> {
         let Phase::Awaiting(mut wait) = self.phase else {
-            return Vec::new();
+            // A timer has overtaken the search, and the tool must know that there was work.
+            let has_work = !names.is_empty();
+            return Vec::from_iter(
+                has_work.then_some(Action::Send(FromGuardian::WorkFound(names))),
+            );
         };
         let linger_end = wait.since + LINGER;
         if names.is_empty() {

@@ -115,7 +115,6 @@ impl SupervisorModel {
             }
             Action::SignalCommand(_) | Action::SignalAll(_) | Action::TerminateFeeders => {}
             Action::Terminate => {
-                world.search = None;
                 for index in found {
                     self.record_signal(world, index);
                 }
@@ -128,9 +127,14 @@ impl SupervisorModel {
                 let is_work = is_found && self.scenario.role != Role::Daemon;
                 let work = is_work.then(|| DESCENDANT.to_string());
                 let result = Event::WorkSearched(work.into_iter().collect());
-                world.search.get_or_insert(result);
+                if world.searches.is_empty() {
+                    world.searches.push_back(result);
+                }
             }
-            Action::Kill => world.search = Some(Event::Swept(self.kill(world, &found))),
+            Action::Kill => {
+                let sweep = self.kill(world, &found);
+                world.searches.push_back(Event::Swept(sweep));
+            }
         }
     }
 
@@ -159,7 +163,7 @@ impl SupervisorModel {
 /// Returns the guardian's next events. It reaps the rest only after it has handled the command's exit.
 pub(super) fn collect_events(world: &mut World) -> Vec<Event> {
     let mut events = Vec::new();
-    if world.search.is_none() {
+    if world.searches.is_empty() {
         if let Process::Exited(status) = world.processes[COMMAND] {
             world.processes[COMMAND] = Process::Reaped;
             return vec![Event::CommandExited(status)];

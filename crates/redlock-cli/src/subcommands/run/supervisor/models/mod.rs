@@ -163,8 +163,8 @@ struct World {
     guardian: Option<GuardianState>,
     /// Whether `guardian` runs inside the tool.
     is_substitute: bool,
-    /// The result of the guardian's running search, during which it reaps nothing.
-    search: Option<guardian_state::Event>,
+    /// The results of the guardian's running searches, during which it reaps nothing.
+    searches: VecDeque<guardian_state::Event>,
     to_guardian: VecDeque<guardian_state::Event>,
     /// `None` is the end of the channel.
     to_tool: VecDeque<Option<FromGuardian>>,
@@ -214,7 +214,7 @@ impl Model for SupervisorModel {
             tool: Some(JobState::new(config, false)),
             guardian: Some(self.new_guardian(config)),
             is_substitute: false,
-            search: None,
+            searches: VecDeque::new(),
             to_guardian: VecDeque::new(),
             to_tool: VecDeque::new(),
             signals: VecDeque::new(),
@@ -314,10 +314,10 @@ impl SupervisorModel {
     }
 
     fn can_search_end(&self, world: &World) -> bool {
-        world.search.as_ref().is_some_and(|result| {
+        world.searches.front().is_some_and(|result| {
             let has_work =
                 matches!(result, guardian_state::Event::WorkSearched(work) if !work.is_empty());
-            !(has_work && self.scenario.is_search_slow)
+            !(has_work && self.scenario.is_search_slow) || world.record.has_sent_kill
         })
     }
 
@@ -332,7 +332,7 @@ impl SupervisorModel {
                 self.run_guardian(world, events);
             }
             Step::SearchEnds => {
-                let result = world.search.take()?;
+                let result = world.searches.pop_front()?;
                 self.run_guardian(world, vec![result]);
             }
             Step::Exit(index) => {
@@ -509,7 +509,7 @@ impl World {
         let has_exits =
             self.processes.iter().any(is_exited) || self.processes == [Process::Reaped; 2];
         !self.to_guardian.is_empty()
-            || (has_exits && self.search.is_none())
+            || (has_exits && self.searches.is_empty())
             || wake_at.is_some_and(|at| at <= self.now)
     }
 
@@ -527,7 +527,7 @@ impl World {
 
     fn end_guardian(&mut self) {
         self.guardian = None;
-        self.search = None;
+        self.searches.clear();
         if !self.is_substitute {
             self.to_tool.push_back(None);
         }
