@@ -23,7 +23,9 @@ pub(crate) fn handle_command(
 ) -> Option<Result<Reply, Refusal>> {
     Some(match (command, arguments) {
         // In RESP2, a subscribed client gets the reply in the form of a message.
-        ("PING", _) if session.subscription_count > 0 && session.protocol == Protocol::Resp2 => {
+        ("PING", [] | [_])
+            if session.subscription_count > 0 && session.protocol == Protocol::Resp2 =>
+        {
             Ok(Reply::Array(vec![
                 Reply::text("pong"),
                 Reply::Bulk(arguments.first().cloned().unwrap_or_default()),
@@ -53,14 +55,7 @@ pub(crate) fn handle_command(
                 Ok(Reply::ok())
             }
             ("SETINFO" | "NO-EVICT" | "NO-TOUCH", _) => Ok(Reply::ok()),
-            // Accept key tracking only with OFF or OPTIN, which track nothing here (OPTIN needs the
-            // unsupported `CLIENT CACHING`). In other modes a client would cache its reads forever,
-            // because this server sends no invalidations.
-            ("TRACKING", options)
-                if options
-                    .iter()
-                    .any(|option| ["OFF", "OPTIN"].contains(&&*upper_keyword(option))) =>
-            {
+            ("TRACKING", [state, options @ ..]) if tracks_nothing(state, options) => {
                 Ok(Reply::ok())
             }
             (other, _) => Err(Refusal::unknown_subcommand(command, other)),
@@ -113,6 +108,15 @@ pub(crate) fn handle_command(
         }
         _ => return None,
     })
+}
+
+/// Whether the arguments of `CLIENT TRACKING` select `OFF`, or `OPTIN`, which needs the unsupported
+/// `CLIENT CACHING`. In other modes a client would cache its reads forever, because this server
+/// sends no invalidations.
+fn tracks_nothing(state: &[u8], options: &[Vec<u8>]) -> bool {
+    let has = |keyword| options.iter().any(|it| upper_keyword(it) == keyword);
+    // Only `BCAST` permits a prefix, which may be any word.
+    upper_keyword(state) == "OFF" || has("OPTIN") && !has("BCAST")
 }
 
 /// The refusal of a command that waits for a notification. Clients of this server must poll.

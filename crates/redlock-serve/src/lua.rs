@@ -60,7 +60,7 @@ struct CompiledScript {
 ///
 /// # Errors
 ///
-/// The script does not compile, or fails at run time.
+/// The script does not compile, fails at run time, or changes the lock against its own flags.
 pub(crate) fn run_script(
     script: &[u8],
     keys: &[Vec<u8>],
@@ -82,6 +82,11 @@ pub(crate) fn run_script(
             });
             Ok(reply)
         });
+    if draft.has_change() && is_declared_read_only(script) {
+        return Err(Refusal::redis_error(
+            "ERR Write commands are not allowed from read-only scripts.",
+        ));
+    }
     ran.map_err(|error| {
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default();
@@ -108,7 +113,7 @@ impl CompiledScript {
         lua.globals().raw_set("server", &redis)?;
         lua.load(SANDBOX_PRELUDE).exec()?;
         let script = lua
-            .load(without_shebang(script))
+            .load(split_shebang(script).1)
             .set_name("=script")
             .set_mode(ChunkMode::Text)
             .into_function()?;
@@ -166,11 +171,19 @@ impl CompiledScript {
     }
 }
 
-/// Strips the `#!lua` line with which a script may begin since Redis 7.
-fn without_shebang(script: &[u8]) -> &[u8] {
+/// Splits a script into the `#!lua` line with which it may begin since Redis 7, and its code.
+fn split_shebang(script: &[u8]) -> (&[u8], &[u8]) {
     if !script.starts_with(b"#!lua") {
-        return script;
+        return (b"", script);
     }
     let end = script.iter().position(|byte| *byte == b'\n');
-    &script[end.unwrap_or(script.len())..]
+    script.split_at(end.unwrap_or(script.len()))
+}
+
+/// Whether a script has the flag `no-writes`. The other flags concern states that the proxy does not
+/// have, such as full memory.
+fn is_declared_read_only(script: &[u8]) -> bool {
+    let (shebang, _) = split_shebang(script);
+    let mut words = shebang.split(|byte| b" =,\r".contains(byte));
+    words.any(|word| word == b"no-writes")
 }

@@ -106,7 +106,19 @@ impl Session {
             ("EXEC", transaction) => {
                 let transaction = transaction.take();
                 let watched = std::mem::take(&mut self.watched);
+                // Valkey takes conditions here, without which a late release would end the next
+                // holder's lock.
+                if !arguments.is_empty() {
+                    let refusal = Refusal::wrong_arity(command);
+                    return Err(Refusal::Redis(refusal.exec_abort_text()));
+                }
                 return self.start_exec(transaction, watched);
+            }
+            ("MULTI" | "DISCARD" | "UNWATCH" | "RESET", transaction) if !arguments.is_empty() => {
+                if let Some(transaction) = transaction {
+                    transaction.is_refused = true;
+                }
+                return Err(Refusal::wrong_arity(command));
             }
             ("DISCARD", transaction) => {
                 if transaction.take().is_none() {
