@@ -32,8 +32,8 @@ const DRAGONFLY: Profile = Profile {
           assert(is_declared[command[i]] or allows_undeclared_keys, 'undeclared key: ' .. command[i])
         end",
     ..Profile::reporting(
-        "redis_version:7.4.0 dragonfly_version:df-v1.40.1 redis_mode:standalone uptime_in_seconds \
-         maxmemory:1073741824 maxmemory_policy:noeviction role master_replid",
+        "redis_version:7.4.0 dragonfly_version:df-v2.2.3 redis_mode:standalone uptime_in_seconds \
+         maxmemory:1073741824 maxmemory_policy:noeviction role run_id master_replid",
     )
 };
 
@@ -67,12 +67,12 @@ async fn refusal(builder: RedlockBuilder) -> NodeFailure {
     failures(&error)[0].clone()
 }
 
-/// Checks that the server is refused by default for lack of `field`, with advice that names the
+/// Checks that the server is refused by default because of `reason`, with advice that names the
 /// setting.
-async fn needs_the_setting(server: &Emulated, field: &str) {
+async fn needs_the_setting(server: &Emulated, reason: &str) {
     let failure = refusal(builder_of([&server.url])).await;
     assert!(
-        matches!(&failure, NodeFailure::MayLoseWrites { detail } if detail.contains(field)),
+        matches!(&failure, NodeFailure::MayLoseWrites { detail } if detail.contains(reason)),
         "{failure}"
     );
     assert!(failure.advice().contains(SETTING), "{}", failure.advice());
@@ -96,7 +96,7 @@ async fn works(server: &Emulated, builder: RedlockBuilder) {
 #[tokio::test(flavor = "multi_thread")]
 async fn dragonfly_works_only_if_lost_writes_are_allowed() {
     let server = Emulated::start(DRAGONFLY).await;
-    needs_the_setting(&server, "run_id").await;
+    needs_the_setting(&server, "Dragonfly").await;
     works(&server, allowing(&server)).await;
 }
 
