@@ -112,7 +112,7 @@ fn collect_lists(
                 None => found.push(ConflictingList {
                     list: list.membership().clone(),
                     nodes: vec![name],
-                    was_first: is_older_than_our_list(list, node),
+                    was_first: is_older_than_our_list(list.membership(), nodes),
                     is_outdated: outdated.contains(list),
                     is_ours_outdated,
                     keeps_ours_out: list.keeps_ours_out,
@@ -123,10 +123,14 @@ fn collect_lists(
     found
 }
 
-/// Whether `node` has had `list` in its record for longer than our list.
-fn is_older_than_our_list(list: &ListInUse, node: &NodeStatus) -> bool {
-    let ours = node.lists().iter().find(|known| known.is_ours);
-    ours.is_none_or(|ours| ours.begun < list.begun)
+/// Whether `theirs` has been in use for longer than our list. Each list has the greatest age that
+/// any node records, because a node that was down or has lost its data knows only a part of it.
+fn is_older_than_our_list(theirs: &Membership, nodes: &[NodeStatus]) -> bool {
+    let age = |is_meant: &dyn Fn(&&ListInUse) -> bool| {
+        let lists = nodes.iter().flat_map(NodeStatus::lists);
+        lists.filter(is_meant).map(|list| list.begun).max()
+    };
+    age(&|list| list.is_ours) < age(&|list| list.membership() == theirs)
 }
 
 /// Returns the nodes that make `redlock run` refuse to start. Other clients were using these nodes

@@ -187,6 +187,28 @@ fn members_names_the_client_processes_that_use_another_node_list() {
     former.finish().ends(0);
 }
 
+/// The first node that both lists share has lost its entry of the older list.
+#[test]
+fn the_advice_on_conflicting_lists_takes_their_ages_from_all_nodes() {
+    let scene = Scene::new(4);
+    let lasting = |nodes| lists(&scene, nodes, &[]) + " --set=max_ttl=60s";
+    let ours = lasting([0, 1, 2]);
+    job(&scene, &ours);
+    let theirs = scene.holder(&format!("run {} theirs", lasting([1, 2, 3])), "theirs");
+    let forget = r#"for _, field in ipairs(redis.call("HKEYS", KEYS[1])) do
+        if field:find("^list:.*" .. ARGV[1]) then redis.call("HDEL", KEYS[1], field) end end"#;
+    let id = scene.redis(0, "HGET redlock-quorum:node id");
+    let only_ours = id.text().unwrap();
+    scene.redis(
+        1,
+        &format!("EVAL '{forget}' 1 redlock-quorum:node {only_ours}"),
+    );
+    let advice = json!({ "next": "…The mistake is probably in the other clients' settings…" });
+    scene.json(&format!("members {ours}"), 1, &advice);
+    scene.create("go");
+    theirs.finish().ends(0);
+}
+
 /// The bug: "steady: Nothing to do" of nodes that were down, and of nodes without a vote.
 #[test]
 fn stage_is_steady_only_while_a_quorum_votes() {
