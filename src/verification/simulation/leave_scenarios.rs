@@ -132,6 +132,42 @@ async fn leave_releases_the_lock_if_the_minimum_hold_time_ends_during_an_outage(
     assert_eq!(nodes_with_key(&fleet, "job"), 0);
 }
 
+/// Only a distant node has the key of a finished job, and a new client is still connecting to it.
+/// With the longer round trip, the handshake outlasts `connect_timeout`.
+#[tokio::test(start_paused = true)]
+async fn the_search_for_a_finished_job_waits_for_a_node_that_is_connecting() {
+    for round_trip in [150, 300].map(Duration::from_millis) {
+        let (fleet, redlock) = durable_fleet().await;
+        let guard = redlock.lock("job").await.unwrap();
+        guard.leave(PERIOD).await.unwrap();
+        sleep(SECOND).await;
+        for server in &fleet.network.servers()[1..] {
+            server.delete_keys(&["job".to_owned()]);
+        }
+        let route = fleet.network.route((1, 0));
+        route.modify(|route| route.extra_reply_delay = round_trip);
+        let late = fleet.connect(1).await;
+        assert!(!late.nodes()[0].is_connected());
+        let left = late.finished_work_left("job", PERIOD).await.unwrap();
+        assert!(left.is_some(), "{round_trip:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_for_a_finished_job_waits_briefly_for_a_hung_node_and_not_for_a_dead_one() {
+    let (fleet, _) = durable_fleet().await;
+    let search_time = async |client| {
+        let redlock = fleet.connect(client).await;
+        let began = fleet.time.now();
+        assert_eq!(redlock.finished_work_left("job", PERIOD).await, Ok(None));
+        fleet.time.now() - began
+    };
+    fleet.network.servers()[0].set_paused(true);
+    assert!(search_time(1).await <= SECOND);
+    fleet.network.servers()[0].crash();
+    assert!(search_time(2).await < SECOND / 10);
+}
+
 async fn run_tick(redlock: &Redlock, tick: SystemTime) -> Option<TickOutcome<()>> {
     let job = redlock.periodic_job("report").unwrap();
     let run = job.run_once(tick, async |_, _| Ok::<_, !>(()));
