@@ -71,8 +71,8 @@ mistakes() {
                 expect_pause_check "$variant" failed
                 ;;
             ends-on-*) expect service "$variant" 'repeatedly, but stopped' $most ;;
-            leaks-guard) expect service "$variant" 'has not changed hands' $most ;;
-            opposite-order) expect service "$variant" 'deadlock at' $most ;;
+            leaks-guard) expect service "$variant" 'has held .* waited for it' $most ;;
+            opposite-order) expect service "$variant" 'possible deadlock at' $most ;;
             panics-on-loss) expect service "$variant" 'exited with code 101' $most ;;
             *) expect service "$variant" "$BROKEN" $most ;;
         esac

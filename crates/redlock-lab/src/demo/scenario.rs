@@ -82,6 +82,7 @@ pub(super) fn draw_scenario(nodes: usize, workers: usize, seed: u64) -> Scenario
         instances: 0,
         recovery: None,
         has_finite_work: false,
+        kept_locks: Vec::new(),
         allows_excuses: true,
         stamping: Stamping::default(),
         work: Workload {

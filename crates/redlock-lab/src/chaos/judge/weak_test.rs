@@ -26,8 +26,9 @@ pub(super) fn describe_weak_test(locks: &[LockFigures], scenario: &Scenario) -> 
     let intended = scenario.settings.iter().find(|one| one.setting == "ttl")?;
     let intended = any_duration(&intended.value).ok()?;
     let weak = locks.iter().find(|lock| {
-        // No TTL would give a migration more takeovers.
+        // No TTL would give a migration more takeovers, and readers do not conflict with each other.
         (lock.is_steady || lock.hits > 0)
+            && !lock.has_only_readers
             && lock.ttl > intended * TTL_FACTOR_MAX
             && lock.takeovers < TAKEOVERS_MIN
     })?;

@@ -7,8 +7,8 @@ use redlock_proto::types::{INTERNAL_PREFIX, KeyPrefix, name_of_semaphore_key, pa
 use super::hold::Waiter;
 
 /// The commands that test, set, renew or delete the key of a lock, or that wait for it.
-pub(super) const LOCK_COMMANDS: [&str; 9] = [
-    "SET", "PEXPIRE", "DEL", "DELEX", "DELIFEQ", "ZADD", "ZREM", "EXISTS", "HSET",
+pub(super) const LOCK_COMMANDS: [&str; 10] = [
+    "SET", "PEXPIRE", "DEL", "DELEX", "DELIFEQ", "ZADD", "ZREM", "EXISTS", "MGET", "HSET",
 ];
 
 /// The key of a lock, or of one slot of a semaphore.
@@ -50,7 +50,21 @@ pub(super) enum Change<'a> {
     DeleteIf(&'a str),
 }
 
-impl Change<'_> {
+impl<'a> Change<'a> {
+    /// Returns the token that the command writes to an exclusive lock, if it shows one.
+    pub(super) fn token(self) -> Option<&'a str> {
+        match self {
+            Self::Attempt(_, token) => Some(token),
+            Self::Renew(_, token) => token,
+            Self::Test
+            | Self::Expire
+            | Self::AddReader(..)
+            | Self::RemoveReader(_)
+            | Self::Delete
+            | Self::DeleteIf(_) => None,
+        }
+    }
+
     /// Returns the TTL that the command sets; zero if it sets none.
     pub(super) fn ttl(self) -> Duration {
         match self {
@@ -86,6 +100,15 @@ pub(super) fn parse_wait<'a>(words: &[&'a str]) -> Option<(&'a str, Waiter)> {
         ("HSET", "intent", _) => Some((lock, Waiter::Writer)),
         _ => None,
     }
+}
+
+/// Returns the name of the semaphore whose number of slots a command records, and that number.
+pub(super) fn parse_slot_count<'a>(words: &[&'a str]) -> Option<(&'a str, usize)> {
+    let ["SET", key, count, ..] = words else {
+        return None;
+    };
+    let name = name_of_semaphore_key(key, &KeyPrefix::default())?;
+    Some((name, count.parse().ok()?))
 }
 
 /// Returns the effect of a command, and the keys that it affects.

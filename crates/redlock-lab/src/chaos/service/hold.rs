@@ -40,6 +40,9 @@ pub(crate) struct ObservedHold {
     /// `--hold-at-least`. Nobody has ever released this lock, and a holder has more than doubled the
     /// TTL of a lock of its [group](super::locks::group_of).
     pub(crate) is_left: bool,
+    /// Whether the holder has given its token an `ended:` label. The key is then the record of a
+    /// finished job.
+    pub(crate) is_work_finished: bool,
     /// When a new process replaced the killed holder, whose keys had not expired yet.
     pub(crate) orphaned_at: Option<u64>,
 }

@@ -62,6 +62,19 @@ impl KeyModel {
         self.tokens_on(node).any(|other| !other.is(token))
     }
 
+    /// Whether the node of a command has this key.
+    pub(super) fn is_taken(&self, origin: Origin) -> bool {
+        let mut tokens = self.tokens_on(origin.node);
+        tokens.any(|token| token.expiries[&origin.node].on_node >= origin.node_time.as_millis())
+    }
+
+    /// Whether the node of a command has a token that keeps its sender from writing. The sender's own
+    /// exclusive token does not count, because the command may restore that token.
+    pub(super) fn keeps_out(&self, origin: Origin) -> bool {
+        let mut tokens = self.tokens_on(origin.node);
+        tokens.any(|token| token.is_reader() || token.owner != origin.owner)
+    }
+
     /// Replays a change, and returns the indexes of the tokens that it has affected.
     pub(super) fn apply(&mut self, change: Change<'_>, origin: Origin) -> Vec<usize> {
         self.tokens.retain(|token| !token.expiries.is_empty());

@@ -8,6 +8,7 @@ use crate::chaos::service::ContainerEvent::{self, Exited, Stopped};
 fn judge(events: &[(u64, ContainerEvent)]) -> (Scene, Judgement) {
     let mut scene = Scene::new();
     scene.keep(0..60_000);
+    scene.scenario.kept_locks.push("a".to_owned());
     for (time, event) in events {
         scene
             .log

@@ -1,5 +1,5 @@
-//! The search for overlong holds at the same time, each of whose holders waits for another of the
-//! locks.
+//! The search for a deadlock that a timeout ends: overlong holds at the same time, each of whose
+//! holders waits for another of the locks.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,8 +15,8 @@ use crate::chaos::service::locks::group_of;
 /// The shortest deadlock. A timeout ends a deadlock, so this is below the `max_wait` of the
 /// scenario `service`.
 const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
-/// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's holds.
-/// The median would not do, because most holds of such a service may be deadlocked.
+/// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's holds
+/// in the same mode. The median would not do, because most holds of such a service may be deadlocked.
 ///
 /// The nodes do not show which task of an instance waits. Without this factor, slow workers that
 /// each take one lock would look like a deadlock whenever two instances have one lock each.
@@ -24,7 +24,7 @@ const DEADLOCK_FACTOR: u32 = 10;
 
 impl<'a> Recovery<'a> {
     pub(super) fn first_deadlock(&self) -> Option<Stall> {
-        let long = self.long_holds();
+        let long = self.released_long_holds();
         long.iter().find_map(|latest| {
             let start = latest.from.max(self.period.start);
             let end = self.log.standstills.deadline(start, DEADLOCK_MIN);
@@ -40,33 +40,31 @@ impl<'a> Recovery<'a> {
                 cycle.retain(|hold| self.awaited_lock(hold, &held, end).is_some());
             }
             let until = cycle.iter().map(|hold| hold.until).min()?;
-            let mut text = format!("deadlock at {}:", self.format_time(start));
+            let mut text = format!("possible deadlock at {}:", self.format_time(start));
             for hold in &cycle {
                 text += &format!(
                     " {} held {} and waited for {};",
-                    self.log.service.instances[hold.instance].name,
+                    self.instance_name(hold.instance),
                     hold.label(),
                     self.awaited_lock(hold, &cycle, end)?.escape_debug(),
                 );
             }
-            text += " acquire locks in one order, or together with `lock_all`; a leaked guard looks \
-                     the same, and so do separate slow jobs, whose work you can keep below a second \
-                     for this test";
+            text += " acquire locks in one order, or together with `lock_all`; if these were separate \
+                     slow jobs, keep their work below a second for this test";
             Some(Stall {
                 kind: StallKind::Deadlock,
                 period: self.clip(&(start..until)),
-                holds: cycle.into_iter().cloned().collect(),
                 text,
             })
         })
     }
 
-    /// Returns the holds of the recovery period that are long enough for a deadlock.
-    fn long_holds(&self) -> Vec<&'a ObservedHold> {
+    /// Returns the holds of the recovery period that are long enough for a deadlock. Only a release
+    /// suggests that a timeout has ended the holder's wait.
+    fn released_long_holds(&self) -> Vec<&'a ObservedHold> {
         let holds = self.log.service.locks.holds().iter();
         holds
-            .filter(|hold| hold.orphaned_at.is_none() && self.judged_length(hold) >= DEADLOCK_MIN)
-            .filter(|hold| self.was_lock_available(&(hold.from..hold.until)))
+            .filter(|hold| hold.is_released && self.judged_length(hold) >= DEADLOCK_MIN)
             .collect()
     }
 
@@ -102,17 +100,13 @@ impl<'a> Recovery<'a> {
     fn is_overlong(&self, hold: &ObservedHold, awaited: &ObservedHold) -> bool {
         let length = self.judged_length(hold);
         let group = self.group(hold);
-        // A leader or a daemon may keep its lock while others wait to take over. Only a release
-        // suggests that a timeout has ended its own wait.
-        if !hold.is_released && !group.is_steady() {
-            return false;
-        }
-        let brief = percentile(group.lengths(self.log), 25).filter(|_| group.is_repeated());
+        let lengths = group.lengths(hold.mode(), self.log);
+        let brief = percentile(lengths, 25).filter(|_| group.is_repeated());
         if brief.is_some_and(|brief| length >= brief * DEADLOCK_FACTOR) {
             return true;
         }
         // Such a service completes too few holds for steady use.
-        let work = group.work_together_with(self.group(awaited), self.log);
+        let work = group.work_together_with(hold.mode(), self.group(awaited), self.log);
         work.is_some_and(|work| length >= work.mul_f64(MARGIN))
     }
 

@@ -56,7 +56,7 @@ fn a_gap_lasts_to_the_end_only_if_all_users_have_exited_in_a_fault() {
         ([hang(0), hang(1)], 23_000, false, &[], 500),
         ([cut_off(0), cut_off(1)], 17_000, true, &[], 500),
         ([cut_off(0), cut_off(1)], 22_000, false, &[], 500),
-        ([cut_off(0), hang(1)], 17_000, false, &[], 500),
+        ([cut_off(0), hang(1)], 17_000, false, &both[..1], 500),
     ] {
         let mut scene = workers(1_000, [15_000; 2]);
         scene.scenario.has_finite_work = is_finite;
@@ -72,89 +72,11 @@ fn a_gap_lasts_to_the_end_only_if_all_users_have_exited_in_a_fault() {
 }
 
 #[test]
-fn a_worker_that_stops_beside_another_is_named_unless_it_has_finished() {
-    let mut scene = workers(1_000, [60_000, 20_000]);
-    let warning = "second has asked for no lock since 19.5 s, although other instances still use \
-                   a: that is normal if they always find the work first";
-    assert_warnings(&scene, &[warning]);
-    assert!(scene.is_decided(50_000));
-    scene.log.service.instances[1].exited_at = Some(at(21_000));
-    assert_warnings(&scene, &[]);
-    hit(&mut scene.log, cut_off(1), 20_000, 25_000);
-    assert_warnings(&scene, &["second exited during a fault at 21.0 s"]);
-    scene.scenario.has_finite_work = true;
-    assert_warnings(&scene, &[]);
-}
-
-#[test]
 fn an_instance_that_never_asks_for_a_lock_is_named() {
     let mut scene = workers(1_000, [60_000, 0]);
     assert_warnings(&scene, &["second never asked"]);
     // A replica of a periodic job sends only this if it loses the tick.
     scene.send(1, 59_900, "EXISTS job:1");
-    assert_warnings(&scene, &[]);
-}
-
-#[test]
-fn a_standby_and_a_slow_worker_get_no_warning() {
-    let mut scene = Scene::new();
-    scene.keep(0..60_000);
-    assert_warnings(&scene, &[]);
-    // The second instance locks at 37.5 s, and would again at 52.5 s.
-    let mut scene = workers(15_000, [50_000; 2]);
-    scene.log.ended_at = at(50_000);
-    assert_warnings(&scene, &[]);
-}
-
-/// `max_hold` releases the lock of a task that hangs, and of a leaked guard.
-#[test]
-fn a_long_hold_is_named_whether_or_not_its_worker_returns() {
-    let mut scene = workers(1_000, [44_000; 2]);
-    scene.hold(0, "a", 44_000..59_000);
-    scene.hold(1, "a", 59_010..59_020);
-    assert_warnings(&scene, &["first held a from 44.0 s to 59.0 s"]);
-    scene.hold(0, "a", 59_250..59_260);
-    scene.scenario.has_finite_work = true;
-    assert_warnings(&scene, &["first held a from 44.0 s to 59.0 s"]);
-    scene.scenario.recovery = Some(Duration::from_secs(31));
-    assert_warnings(&scene, &[]);
-}
-
-#[test]
-fn a_hold_of_each_instance_is_named_if_it_covers_half_of_the_recovery_period() {
-    let mut scene = workers(1_000, [30_000; 2]);
-    scene.scenario.has_finite_work = true;
-    scene.hold(0, "a", 30_000..44_900);
-    assert_warnings(&scene, &[]);
-    scene.hold(0, "a", 45_000..50_000);
-    assert_warnings(&scene, &["first held a from 45.0 s to 50.0 s"]);
-    scene.hold(1, "a", 51_000..59_000);
-    assert_warnings(
-        &scene,
-        &["first held a", "second held a from 51.0 s to 59.0 s"],
-    );
-}
-
-#[test]
-fn long_holds_are_named_even_if_the_recovery_period_ends_just_after_a_hand_over() {
-    let mut scene = workers(1_000, [38_000; 2]);
-    scene.hold(0, "a", 39_000..49_000);
-    scene.hold(1, "a", 49_010..49_500);
-    scene.keep(49_510..50_000);
-    assert!(scene.is_decided(50_000));
-    scene.log.ended_at = at(50_000);
-    assert_warnings(&scene, &["first held a from 39.0 s to 49.0 s"]);
-}
-
-#[test]
-fn an_unfinished_hold_is_named_unless_it_is_a_stall_or_its_holder_was_killed() {
-    let mut scene = workers(1_000, [44_000; 2]);
-    scene.keep(44_000..70_000);
-    assert_warnings(&scene, &["first held a from 44.0 s to 60.0 s"]);
-    scene.log.ended_at = at(70_000);
-    let judgement = judge_run(&scene.log, &promise(), &scene.scenario);
-    assert!(judgement.stalls.len() == 1 && judgement.service_warnings().is_empty());
-    scene.log.service.locks.handle_restart(0, at(45_000));
     assert_warnings(&scene, &[]);
 }
 

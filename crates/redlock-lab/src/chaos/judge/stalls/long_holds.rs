@@ -1,0 +1,154 @@
+//! The rule that no hold may last twice the scenario's `recovery` while others wait for it. Its
+//! messages say what was observed, and name no cause.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use redlock_console::output::setting;
+use redlock_console::quote;
+
+use super::{Recovery, Stall, StallKind, just_before};
+use crate::chaos::service::hold::ObservedHold;
+use crate::chaos::service::locks::group_of;
+
+/// Callers *wait* if they ask again after this time. The attempts of a single try, on each node and
+/// after a collision, follow each other more closely.
+const WAIT_MIN: Duration = Duration::from_secs(1);
+/// How many items of a list a sentence names.
+const NAMES_SHOWN: usize = 4;
+
+impl Recovery<'_> {
+    /// Returns a stall for each group of locks with a hold that has reached the limit. One call can
+    /// hold many locks, so the oldest hold with waiters stands for its group.
+    pub(super) fn long_holds(&self) -> Vec<Stall> {
+        let groups = self.usage.groups.values();
+        let stalls = groups.filter_map(|group| {
+            let mut long = group.holds.iter().filter(|hold| self.is_too_long(hold));
+            let awaited = long.clone().find(|hold| !self.waiters(hold).is_empty());
+            Some(self.stall_of(awaited.or_else(|| long.next())?, &group.name()))
+        });
+        stalls.collect()
+    }
+
+    /// Whether a hold from before the planned end can still reach the limit, or has ended too recently
+    /// for its waiters to continue.
+    pub(super) fn has_undecided_hold(&self) -> bool {
+        let now = self.period.end;
+        let standstills = &self.log.standstills;
+        let planned_end = standstills.deadline(self.period.start, self.planned);
+        let holds = self.log.service.locks.holds().iter();
+        holds
+            .take_while(|hold| hold.from < planned_end)
+            .filter(|hold| hold.until > just_before(now).start && !self.may_be_kept(hold))
+            .any(|hold| {
+                let length = self.judged_length(hold);
+                if hold.until > now {
+                    length < self.hold_limit()
+                } else {
+                    length >= self.planned
+                }
+            })
+    }
+
+    fn hold_limit(&self) -> Duration {
+        2 * self.planned
+    }
+
+    /// The key of a killed holder rightly blocks its lock for a TTL.
+    fn is_too_long(&self, hold: &ObservedHold) -> bool {
+        self.judged_length(hold) >= self.hold_limit()
+            && hold.orphaned_at.is_none()
+            && !self.may_be_kept(hold)
+    }
+
+    /// Whether a token or the user has said that this key may stay for good.
+    fn may_be_kept(&self, hold: &ObservedHold) -> bool {
+        let mut named = self.scenario.kept_locks.iter();
+        hold.is_work_finished
+            || self.log.service.locks.is_election(hold.name())
+            || named.any(|name| name == hold.name() || *name == group_of(hold.name()))
+    }
+
+    /// Returns the instances that have waited for the end of a hold.
+    fn waiters(&self, hold: &ObservedHold) -> BTreeSet<usize> {
+        let period = self.clip(&(hold.from..hold.until));
+        let waits = self.log.service.locks.waits(hold.name(), period).iter();
+        let blocked = Vec::from_iter(waits.filter(|wait| hold.blocks(wait)));
+        match blocked[..] {
+            [first, .., last] if self.judged_time(&(first.at..last.at)) >= WAIT_MIN => {
+                blocked.iter().map(|wait| wait.instance).collect()
+            }
+            [..] => BTreeSet::new(),
+        }
+    }
+
+    /// `group` is the name under which the table of locks has this hold.
+    fn stall_of(&self, hold: &ObservedHold, group: &str) -> Stall {
+        let period = hold.from..hold.until.min(self.period.end);
+        let mut text = format!(
+            "{} has held {} since {}",
+            self.instance_name(hold.instance),
+            hold.label(),
+            self.format_time(hold.from),
+        );
+        let mut instances = self.waiters(hold);
+        let kind = if instances.is_empty() {
+            text += ", and nobody waited for it";
+            StallKind::Unawaited
+        } else {
+            let waiters = instances.iter().map(|one| self.instance_name(*one));
+            text += &format!(", while {} waited for it", list(waiters));
+            StallKind::Blocked
+        };
+        instances.insert(hold.instance);
+        for instance in instances {
+            text += &self.describe_other_locks(instance, hold.name(), &just_before(period.end));
+        }
+        text += &format!(
+            ". Pass `--kept-lock {}` if it may be held for good, or raise the scenario's `recovery` \
+             if the work can take {}",
+            quote(&group.escape_debug().to_string()),
+            setting(self.hold_limit()),
+        );
+        Stall { kind, period, text }
+    }
+
+    /// Says which locks besides `lock` an instance holds at the end of `period`, and waits for within
+    /// it. Returns a clause that begins with a semicolon, or nothing.
+    fn describe_other_locks(&self, instance: usize, lock: &str, period: &Range<u64>) -> String {
+        let locks = &self.log.service.locks;
+        let own = locks.holds().iter().filter(|one| one.instance == instance);
+        let open = own.filter(|one| one.from < period.end && period.end <= one.until);
+        let others = open.filter(|one| one.name() != lock);
+        let held = BTreeSet::from_iter(others.map(ObservedHold::label));
+        let wanted = locks.awaited_by(instance, period);
+        let wanted = wanted.filter(|name| *name != lock);
+        let wanted = BTreeSet::from_iter(wanted.map(|name| name.escape_debug().to_string()));
+        let mut phrases = Vec::new();
+        for (verb, names) in [("holds", held), ("waits for", wanted)] {
+            if !names.is_empty() {
+                let names = names.iter().map(String::as_str);
+                phrases.push(format!("{verb} {}", list(names)));
+            }
+        }
+        if phrases.is_empty() {
+            return String::new();
+        }
+        let name = self.instance_name(instance);
+        format!("; {name} also {}", phrases.join(", and "))
+    }
+}
+
+/// Joins names as `a, b and c`.
+fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let names = Vec::from_iter(names);
+    if names.len() > NAMES_SHOWN {
+        let (shown, more) = names.split_at(NAMES_SHOWN);
+        return format!("{} and {} more", shown.join(", "), more.len());
+    }
+    match names.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        Some(_) | None => names.concat(),
+    }
+}
