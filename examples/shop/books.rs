@@ -22,9 +22,9 @@ const SCHEMA: &str = "
     COMMIT;";
 
 const SOLD_TWICE: &str = "
-    SELECT format('item %d of product %d was sold %d times: by %s at %s UTC',
+    SELECT format('item %d of product %d was sold %d times: by %s at %s',
                   item, product, count(*), group_concat(instance, ', then by '),
-                  strftime('%H:%M:%f', max(at), 'unixepoch'))
+                  strftime('%Y-%m-%dT%H:%M:%fZ', max(at), 'unixepoch'))
     FROM (SELECT rowid AS sale, * FROM sales ORDER BY rowid)
     GROUP BY product, item HAVING count(*) > 1 ORDER BY min(sale)";
 

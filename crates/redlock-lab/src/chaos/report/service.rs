@@ -13,7 +13,7 @@ use crate::chaos::run_log::AppliedFault;
 use crate::chaos::service::log::{CheckOutcome, Hit, OutputLine, Source};
 
 /// How many of the last lines of each source a report shows.
-const TAIL_LINES: usize = 20;
+pub(super) const TAIL_LINES: usize = 20;
 /// How many lines of an instance are shown for each fault that cost it a lock.
 const LINES_AFTER_LOSS: usize = 3;
 /// The maximum number of hits listed on the page. report.json has all of them.
@@ -131,7 +131,7 @@ pub(super) fn describe_fault(
         "{} was {} from {}",
         data.log.victim_name(&fault.action),
         participle(fault),
-        data.format_moment(fault.applied_at)
+        data.format_moment(fault.began_at())
     );
     if let Some(resumed_at) = fault.resumed_at {
         let _ = write!(text, " to {}", data.format_moment(resumed_at));

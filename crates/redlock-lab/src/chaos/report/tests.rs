@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::super::against_plain::Variant;
 use super::super::judge::judge_run;
 use super::super::judge::stalls::tests::Scene;
-use super::super::judge::tests::{hit, hold, node, run};
+use super::super::judge::tests::{at, hit, hold, node, run};
 use super::super::scenario::{ClientFault, Overrides, Scenario};
-use super::super::service::log::{Check, CheckOutcome};
+use super::super::service::log::{Check, CheckOutcome, OutputLine, Source};
 use super::super::target_nodes::{InstanceRoute, NodeSource, Targets};
 use super::*;
 
@@ -220,6 +220,7 @@ fn a_failed_check_lists_the_takeovers_of_all_locks_of_a_victim_in_utc() {
     let takeover = serde_json::json!({
         "at": 2.1, "utc": "2027-01-05T10:00:02.100Z", "lock": "account", "stale": 0, "next": 1,
         "fault": 1, "nemesis": "pause", "resumed_utc": "2027-01-05T10:00:02.500Z",
+        "suspect": false,
     });
     assert_eq!(report["takeovers"], serde_json::json!([takeover]));
     assert_eq!(
@@ -294,5 +295,65 @@ fn the_last_line_of_a_clean_verdict_says_if_a_long_ttl_has_weakened_the_test() {
             judged.data().warnings().concat().contains("TTL of 1s"),
             is_weak
         );
+    }
+}
+
+#[test]
+fn a_long_ttl_is_not_blamed_for_a_lock_that_has_only_readers() {
+    let mut scene = Scene::new();
+    for time in (0..60_000).step_by(500) {
+        let expiry = at(time + 10_000) / 1_000_000;
+        scene.send(0, time, &format!("ZADD schema GT {expiry} t"));
+        scene.send(0, time + 5, "ZREM schema t");
+    }
+    let judged = Judged::new(scene.log);
+    let scenario = Scenario::load("service", &Overrides::default()).unwrap();
+    let judgement = judge_run(&judged.log, &judged.run.guarantees, &scenario);
+    assert_eq!(judgement.weak_test, None);
+}
+
+/// The confirmation of the pause arrives after the takeover.
+#[test]
+fn a_pause_is_dated_from_when_it_began() {
+    let mut log = failed_check(2_100).log;
+    log.faults[1].applied_at = at(2_400);
+    let page = Judged::new(log).page();
+    for part in ["was paused from 10:00:01.100", "paused at 1.1 s"] {
+        assert!(page.contains(part), "{part}");
+    }
+}
+
+/// The first instance loses `account` at 2.1 s, and `rare` at 21.1 s. Three locks are hit more often.
+#[test]
+fn the_takeovers_at_the_times_in_the_message_of_the_check_come_first() {
+    for (time, is_open) in [
+        ("2027-01-05T10:00:21.7Z", true),
+        ("2027-01-05 12:00:21+02:00", true),
+        ("2027-01-05T10:00:30Z", false),
+    ] {
+        let mut scene = Scene::new();
+        scene.log = failed_check(2_100).log;
+        for (start, locks) in [(10_000, "a b c"), (15_000, "a b c"), (20_000, "rare")] {
+            for lock in locks.split(' ') {
+                scene.send(0, start, &format!("SET {lock} t NX PX 1000"));
+            }
+            let fault = ClientFault::Pause;
+            let pause = FaultAction::Client { client: 1, fault };
+            hit(&mut scene.log, pause, start + 100, start + 1_500);
+        }
+        scene.send(1, 21_100, "SET rare t NX PX 1000");
+        let text = format!("sold twice at {time}.");
+        let line = OutputLine { at: 0, text };
+        scene.log.service.handle_output(Source::Check, line);
+        let judged = Judged::new(scene.log);
+        let text = judged.data().as_text();
+        let suspect = "second took over rare at 10:00:21.100 (21.10 s), while first was paused";
+        assert_eq!(text.contains(suspect), is_open, "{text}");
+        assert_eq!(text.contains("No takeover was open"), !is_open, "{text}");
+        let first = &judged.data().as_json()["takeovers"][0];
+        assert_eq!(first["lock"] == "rare", is_open);
+        let page = judged.page();
+        assert!(page.contains("<path class=\"damage\""), "{time}");
+        assert_eq!(page.contains("holding rare"), is_open, "{time}");
     }
 }

@@ -2,18 +2,20 @@
 //! important locks, and another for its readers. An arrow leads from a lock that expired under a
 //! fault to the next conflicting hold.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redlock_console::picture::tooltip;
 
-use super::super::ReportData;
 use super::super::service::describe_fault;
 use super::super::time_axis::{COLUMNS, LEFT, RIGHT};
+use super::super::{ReportData, damage, takeovers};
 use super::{LABEL_MAX, ROUTE_STRIP_HEIGHT, Timeline, legend, rect_attributes};
 use crate::chaos::service::hold::ObservedHold;
 
-/// The maximum number of rows in a lane. With more locks, the last row shows all remaining ones.
-const ROWS_MAX: usize = 4;
+/// The usual limit of rows in a lane. With more locks, the last row shows all remaining ones.
+const ROWS_USUAL: usize = 4;
+/// The limit of rows if the locks of suspected takeovers need more. Each row has a colour of its own.
+const ROWS_MAX: usize = 8;
 const ROW_HEIGHT: f64 = 9.0;
 const ROW_SPACING: f64 = 3.0;
 /// The space above the rows, for the numbers of the faults.
@@ -28,7 +30,8 @@ pub(super) struct LockRows {
 }
 
 impl LockRows {
-    /// Chooses the locks that were hit most often, and then those that were held most often.
+    /// Chooses the locks of suspected takeovers, then those that were hit most often, and then those
+    /// that were held most often.
     pub(super) fn of(data: ReportData<'_>) -> Self {
         let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
         for (hit, _) in data.log.numbered_hits() {
@@ -38,10 +41,13 @@ impl LockRows {
             counts.entry(hold.label()).or_default().1 += 1;
         }
         let mut named: Vec<String> = counts.keys().cloned().collect();
-        let has_others = named.len() > ROWS_MAX;
+        let suspects = takeovers::suspected_holds(data.log).map(ObservedHold::label);
+        let suspects = BTreeSet::from_iter(suspects);
+        let rows = (suspects.len() + 1).clamp(ROWS_USUAL, ROWS_MAX);
+        let has_others = named.len() > rows;
         if has_others {
-            named.sort_by_key(|lock| std::cmp::Reverse(counts[lock]));
-            named.truncate(ROWS_MAX - 1);
+            named.sort_by_key(|lock| std::cmp::Reverse((suspects.contains(lock), counts[lock])));
+            named.truncate(rows - 1);
         }
         Self { named, has_others }
     }
@@ -94,6 +100,7 @@ impl Timeline<'_> {
         self.draw_hits(top, rows);
         self.draw_fault_numbers(top, rows);
         self.draw_stalls(top);
+        self.draw_damage_times(top);
         let meanings = rows.meanings();
         let locks = meanings.iter().map(|(class, text)| (&**class, &**text));
         let entries: Vec<_> = locks.chain(legend::INSTANCES).collect();
@@ -107,6 +114,21 @@ impl Timeline<'_> {
             let frame = rect_attributes("stall", x, top, width, self.y - top - SPACE_BELOW);
             self.picture.add("rect", frame, &tooltip(&stall.text));
             self.legend.handle_drawn("stall");
+        }
+    }
+
+    /// Draws a line across the lanes of all instances at each time that a failed check names.
+    fn draw_damage_times(&mut self, top: f64) {
+        for time in damage::find_times(self.data.log) {
+            let x = self.scale.x(*time.start());
+            let flag = format!("M{:.1} {:.1}h7l-3.5 6z", x - 3.5, top - 6.0);
+            let path = format!(
+                "class=\"damage\" d=\"{flag}M{x:.1} {top:.1}V{:.1}\"",
+                self.y
+            );
+            let title = format!("the check names {}", self.data.format_moment(*time.start()));
+            self.picture.add("path", path, &tooltip(&title));
+            self.legend.handle_drawn("mark damage");
         }
     }
 
@@ -143,7 +165,7 @@ impl Timeline<'_> {
     fn draw_fault_numbers(&mut self, top: f64, rows: &LockRows) {
         let data = self.data;
         for (hit, number) in data.log.hits().zip(1..) {
-            let x = self.scale.x(hit.fault.applied_at) + 2.0;
+            let x = self.scale.x(hit.fault.began_at()) + 2.0;
             let y = top + rows.total_height(hit.hold.instance) + 10.0;
             let place = format!("class=\"number\" x=\"{x:.1}\" y=\"{y:.1}\"");
             self.picture.add("text", place, &number.to_string());

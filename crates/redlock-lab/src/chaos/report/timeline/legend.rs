@@ -8,7 +8,7 @@ use redlock_console::output::escaped;
 /// An entry of the legend: the CSS classes of a shape, and its meaning.
 pub(super) type Entry<'a> = (&'a str, &'a str);
 
-pub(super) const INSTANCES: [Entry<'_>; 8] = [
+pub(super) const INSTANCES: [Entry<'_>; 9] = [
     ("paused", "paused"),
     ("cut", "partitioned"),
     ("down", "killed"),
@@ -17,6 +17,7 @@ pub(super) const INSTANCES: [Entry<'_>; 8] = [
     ("mark lost", "exited"),
     ("successor", "lock expired and was taken over"),
     ("stall", "stalled"),
+    ("mark damage", "time that the check names"),
 ];
 
 pub(super) const NODES: [Entry<'_>; 13] = [

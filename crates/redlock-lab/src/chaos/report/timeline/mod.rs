@@ -315,9 +315,9 @@ impl Timeline<'_> {
             };
             let until = self.fault_end(applied);
             let [from, back] =
-                [applied.applied_at, until].map(|time| data.seconds_since_start(time));
+                [applied.began_at(), until].map(|time| data.seconds_since_start(time));
             let title = format!("{} at {from:.1} s, back at {back:.1} s", fault.participle());
-            self.draw_period(class, applied.applied_at, until, height, &title);
+            self.draw_period(class, applied.began_at(), until, height, &title);
         }
         self.y += height - ROUTE_STRIP_HEIGHT;
         for route in self.route_faults(client) {
