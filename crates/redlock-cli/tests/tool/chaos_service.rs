@@ -77,7 +77,7 @@ fn stale_write_of_a_paused_holder_fails_the_check_and_appears_in_the_reports() {
         "instances": [{ "name": "instance 0" }, { "name": "instance 1", "locks": 1 }],
         "faults": [{ "instance": 0, "client": null, "lock": "lock:x", "taken_by": 1 }],
         "takeovers": [{ "utc": "20…Z", "lock": "lock:x", "stale": 0, "next": 1 }],
-        "command": format!("… --instances 2 --check '{check}' -- sh service.sh"),
+        "command": "… --instances 2 --check CHECK -- COMMAND",
     });
     let report = reports(&chaos.finish(), 1, &expected);
     let fault = &report["faults"][0];
@@ -144,14 +144,52 @@ fn faults_wait_for_the_first_lock_and_a_multi_seed_run_stops_at_the_first_failur
         "service.sh",
         "sleep 2; exec redlock run lock:x -- sleep 600",
     );
-    let options = "--json --scenario mine.toml --seed 7 --seeds 3 --check 'PASSWORD=x mkdir once'";
+    let options = "--json --scenario mine.toml --seed 7 --seeds 3 --check 'mkdir once'";
     let line = format!("{CHAOS} {options} -- sh service.sh");
     let ended = scene.shell(&line).finish();
     let expected = json!({
         "runs": [{ "seed": 7, "verdict": "clean" }, { "seed": 8, "verdict": "violated" }],
-        "command": "… --seed 8 --check 'PASSWORD=*** mkdir once' -- sh service.sh",
+        "command": "… --seed 8 --check CHECK -- COMMAND",
     });
     reports(&ended, 1, &expected);
+}
+
+/// `true` stands for a database client, whose password no mask could know.
+#[test]
+fn a_report_spares_foreign_files_quotes_a_crash_and_repeats_no_command() {
+    let scene = scenario(
+        "duration = '2s'\nclients = 1\nnodes = 1\ninstances = 2\n\
+         fault = [{ nemesis = 'command', at = '0s', run = 'true -pHunter2; touch go' }]\n",
+    );
+    let foreign = [
+        "junit.xml",
+        "history.jsonl",
+        "instance-1.log",
+        "instance-7.log",
+    ];
+    for name in foreign {
+        scene.write(name, "of another tool");
+    }
+    let service = "true -pHunter2; until [ -e go ]; do sleep 0.1; done; echo no database; exit 3";
+    let options = "--scenario mine.toml --start-timeout 0s --report . --check 'true -pHunter2'";
+    let ended = start(&scene, &format!("{options} -- sh -c '{service}'")).finish();
+    let crash = "…exited with code 3…the last lines of instance …:\n    no database\n…";
+    ended.prints(1, crash);
+    ended.prints(1, "…the report lacks its junit.xml…");
+    for name in foreign {
+        assert_eq!(scene.read(name), "of another tool", "{name}");
+    }
+    assert_like(
+        &scene.read("report.html"),
+        "…What failed…no database…</section>…",
+    );
+    for shown in [
+        ended.stdout,
+        scene.read("report.html"),
+        scene.read("report.json"),
+    ] {
+        assert!(!shown.contains("Hunter2"), "{shown}");
+    }
 }
 
 /// The bug: the whole scenario was played after the timeout.

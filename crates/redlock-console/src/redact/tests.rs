@@ -49,32 +49,3 @@ fn only_url_credentials_are_masked_in_output() {
         assert_eq!(mask_logins_in_output(line), line);
     }
 }
-
-/// The bug: the mask swallowed the rest of a check, which left an assignment that always succeeds.
-#[test]
-fn masking_a_shell_script_replaces_its_passwords_and_keeps_the_rest() {
-    for (script, expected) in [
-        ("PGPASSWORD=x false", "PGPASSWORD=*** false"),
-        ("PGPASSWORD='x y'z\\ z; false", "PGPASSWORD=***; false"),
-        ("PGPASSWORD=$(echo x) false", "PGPASSWORD=*** false"),
-        ("PGPASSWORD='$x' false", "PGPASSWORD=*** false"),
-        ("PGPASSWORD=$DB_PASSWORD a", "PGPASSWORD=$DB_PASSWORD a"),
-        ("a --password 'x y' b", "a --password '***' b"),
-        ("env 'PASSWORD=x y' a", "env 'PASSWORD=***' a"),
-        ("sh -c 'PASSWORD=x a' b", "sh -c 'PASSWORD=*** a' b"),
-        ("a redis://:x@b  me@c", "a redis://***@b  me@c"),
-    ] {
-        assert_eq!(mask_passwords_in_script(script), expected);
-    }
-}
-
-#[test]
-fn an_argument_is_masked_according_to_the_one_before_it() {
-    for (previous, argument, expected) in [
-        ("--password", "x", "***"),
-        ("-c", "PASSWORD=x a", "PASSWORD=*** a"),
-        ("--password-file", "x", "x"),
-    ] {
-        assert_eq!(mask_passwords_in_argument(argument, previous), expected);
-    }
-}

@@ -10,7 +10,8 @@ use redlock_console::{Exit, Failure, Report, output};
 use serde_json::{Value, json};
 
 use super::fenced_store::Stamping;
-use super::report::{ReportData, remove_verdict_files};
+use super::report::ReportData;
+use super::report::directory::remove_verdict_files;
 use super::{Args, format_occurrences};
 
 /// The settings that reduce this library to Redlock as the Redis documentation specifies it: no

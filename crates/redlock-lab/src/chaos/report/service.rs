@@ -8,12 +8,17 @@ use serde_json::{Value, json};
 
 use super::text::pluralize;
 use super::{ReportData, service_locks, takeovers};
+use crate::chaos::judge::crashes;
 use crate::chaos::plan::FaultAction;
 use crate::chaos::run_log::AppliedFault;
-use crate::chaos::service::log::{CheckOutcome, Hit, OutputLine, Source};
+use crate::chaos::service::log::{CHECK_PLACEHOLDER, CheckOutcome, Hit, OutputLine, Source};
 
 /// How many of the last lines of each source a report shows.
 pub(super) const TAIL_LINES: usize = 20;
+/// How many of the last lines of a failed instance the verdict quotes.
+const CRASH_LINES: usize = 5;
+/// How many failed instances the verdict quotes. They usually have the same cause.
+const CRASHES_QUOTED: usize = 3;
 /// How many lines of an instance are shown for each fault that cost it a lock.
 const LINES_AFTER_LOSS: usize = 3;
 /// The maximum number of hits listed on the page. report.json has all of them.
@@ -35,7 +40,7 @@ pub(super) fn summary_lines(data: ReportData<'_>) -> Vec<String> {
         lines.extend(service_locks::text_lines(data));
     }
     match &service.check {
-        Some(check) => lines.push(format!("the check {}", outcome_phrase(&check.outcome))),
+        Some(check) => lines.push(format!("the check {}", outcome_phrase(check))),
         None if lines.is_empty() => {}
         None => lines.push(
             "only the exit code of the service was checked; use --check to verify its data"
@@ -56,7 +61,7 @@ fn outcome_phrase(outcome: &CheckOutcome) -> &str {
 /// Returns the key figures of the service for the page, each with its caption.
 pub(super) fn key_figures(data: ReportData<'_>) -> Vec<(String, &'static str)> {
     let log = data.log;
-    let check = match log.service.check.as_ref().map(|check| &check.outcome) {
+    let check = match &log.service.check {
         None => "none",
         Some(CheckOutcome::NotRun) => "not run",
         Some(CheckOutcome::Passed) => "passed",
@@ -81,17 +86,44 @@ pub(super) fn key_figures(data: ReportData<'_>) -> Vec<(String, &'static str)> {
 /// Renders the output of a check that has failed.
 pub(super) fn failed_check_section(data: ReportData<'_>) -> String {
     let service = &data.log.service;
-    let Some(check) = service
-        .check
-        .as_ref()
-        .filter(|_| service.check_failure().is_some())
-    else {
+    if service.check_failure().is_none() {
         return String::new();
-    };
+    }
     let lines = service.check_messages();
     let last = &lines[lines.len().saturating_sub(TAIL_LINES)..];
     let output: String = last.iter().map(|line| escaped(line) + "\n").collect();
-    format!("<pre><b>$ {}</b>\n{output}</pre>", escaped(&check.command))
+    format!("<pre><b>$ {CHECK_PLACEHOLDER}</b>\n{output}</pre>")
+}
+
+/// The last lines of an instance that has failed.
+pub(super) struct CrashOutput<'a> {
+    pub(super) heading: String,
+    pub(super) lines: Vec<&'a str>,
+}
+
+/// Returns the last lines of the first failed instances that have printed any.
+pub(super) fn crash_outputs(data: ReportData<'_>) -> impl Iterator<Item = CrashOutput<'_>> {
+    let service = &data.log.service;
+    let instances = service.instances.iter().enumerate();
+    let outputs = instances.filter_map(move |(number, instance)| {
+        let end = crashes::failed_output_end(data.log, number)?;
+        let mut lines = service.messages(Source::Instance(number), end);
+        lines.retain(|line| !line.is_empty());
+        let lines = lines.split_off(lines.len().saturating_sub(CRASH_LINES));
+        let heading = format!("the last lines of {}:", instance.name);
+        (!lines.is_empty()).then_some(CrashOutput { heading, lines })
+    });
+    outputs.take(CRASHES_QUOTED)
+}
+
+/// Renders the [`crash_outputs`].
+pub(super) fn crashes_section(data: ReportData<'_>) -> String {
+    let mut html = String::new();
+    for CrashOutput { heading, lines } in crash_outputs(data) {
+        let output: String = lines.iter().map(|line| escaped(line) + "\n").collect();
+        let _ = write!(html, "<pre><b>{}</b>\n{output}</pre>", escaped(&heading));
+    }
+    html
 }
 
 /// Renders the table of the faults that hit a holder. Its numbers are those of the timeline.
@@ -251,13 +283,13 @@ pub(super) fn check_as_json(data: ReportData<'_>) -> Value {
     let Some(check) = &data.log.service.check else {
         return Value::Null;
     };
-    let passed = match check.outcome {
+    let passed = match check {
         CheckOutcome::NotRun => None,
         CheckOutcome::Passed => Some(true),
         CheckOutcome::Failed(_) => Some(false),
     };
     json!({
-        "command": check.command,
+        "command": CHECK_PLACEHOLDER,
         "passed": passed,
         "output": tail_as_json(data, Source::Check),
     })

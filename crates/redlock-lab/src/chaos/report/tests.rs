@@ -7,7 +7,7 @@ use super::super::judge::judge_run;
 use super::super::judge::stalls::tests::Scene;
 use super::super::judge::tests::{at, hit, hold, node, run};
 use super::super::scenario::{ClientFault, Overrides, Scenario};
-use super::super::service::log::{Check, CheckOutcome, OutputLine, Source};
+use super::super::service::log::{CheckOutcome, OutputLine, Source};
 use super::super::target_nodes::{InstanceRoute, NodeSource, Targets};
 use super::*;
 
@@ -206,10 +206,7 @@ fn failed_check(next_at: u64) -> Judged {
     log.faults[1].aimed_at = Some("vendor".to_owned());
     log.started_at = log.began_at;
     log.started_at_unix = Duration::from_secs(1_799_143_200);
-    log.service.check = Some(Check {
-        command: "audit".to_owned(),
-        outcome: CheckOutcome::Failed("exited with code 3".to_owned()),
-    });
+    log.service.check = Some(CheckOutcome::Failed("exited with code 3".to_owned()));
     Judged::new(log)
 }
 

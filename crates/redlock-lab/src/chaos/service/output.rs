@@ -2,15 +2,15 @@
 //! reserved for the verdict.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
 use redlock_console::stderr;
 
 use super::log::{OutputLine, Source};
+use crate::chaos::report::directory::{ReportFile, remove_output_files};
 use crate::chaos::run_log::RunLog;
-use crate::chaos::scenario::INSTANCES_MAX;
 
 #[derive(Debug, Default)]
 pub(crate) struct OutputWriter {
@@ -22,14 +22,12 @@ pub(crate) struct OutputWriter {
 impl OutputWriter {
     /// Creates a file for each source, and removes the files of an earlier run's other sources.
     pub(crate) fn create(directory: &Path, sources: &[Source]) -> io::Result<Self> {
-        let instances = (0..INSTANCES_MAX).map(Source::Instance);
-        for source in instances.chain([Source::Check, Source::Faults]) {
-            // Most of these files do not exist.
-            let _ = fs::remove_file(directory.join(source.file_name()));
-        }
+        remove_output_files(directory);
         let mut files = BTreeMap::new();
         for source in sources {
-            files.insert(*source, File::create(directory.join(source.file_name()))?);
+            if let Some(file) = ReportFile::Output(*source).create(directory)? {
+                files.insert(*source, file);
+            }
         }
         Ok(Self { files, error: None })
     }

@@ -14,10 +14,7 @@ fn a_failed_check_is_summarized_by_its_message_and_not_by_a_backtrace() {
         format!("retrying\nstack backtrace:\n{frames}\nsummary:\n  sold twice"),
     ] {
         let mut log = ServiceLog {
-            check: Some(Check {
-                command: "shop check".to_owned(),
-                outcome: CheckOutcome::Failed("exited with code 1".to_owned()),
-            }),
+            check: Some(CheckOutcome::Failed("exited with code 1".to_owned())),
             ..ServiceLog::default()
         };
         for text in output.lines().map(str::to_owned) {
