@@ -5,14 +5,19 @@ use super::*;
 #[test]
 fn scenario_errors_have_a_cause_and_a_location() {
     let table = [
-        ("tempo = 1", "t.toml:3:1: tempo: no such field"),
-        ("node = 3", "node: no such field; did you mean nodes?"),
+        (
+            "tempo = 1",
+            "t.toml:3:1: unknown field `tempo`, expected one of `about`",
+        ),
         (
             "nodes = 32",
             "t.toml:3:9: nodes: 32; must be a whole number between 1 and 31",
         ),
         ("excuses = 0", "excuses: 0; must be true or false"),
-        ("work = 3", "work: 3; must be a table"),
+        (
+            "work = 3",
+            "t.toml:3:8: invalid type: integer `3`, expected the table [work]",
+        ),
         (
             "[work]\nhold = \"fast\"",
             "t.toml:4:8: work.hold: \"fast\"; must be a duration with a unit",
@@ -25,18 +30,18 @@ fn scenario_errors_have_a_cause_and_a_location() {
             "[work]\nshortest_ttl = \"5ms\"",
             "work.shortest_ttl: \"5ms\"; must be at least 10ms",
         ),
-        (
-            "[work]\nhalt = \"1s\"",
-            "work.halt: no such field; did you mean hold?",
-        ),
+        ("[work]\nhalt = \"1s\"", "t.toml:4:1: unknown field `halt`"),
         (
             "[[fault]]\nnemesis = \"kill\"",
             "t.toml:3:1: the nemesis \"kill\" needs for",
         ),
-        ("[[fault]]\nfor = \"1s\"", "a fault needs nemesis"),
+        (
+            "[[fault]]\nfor = \"1s\"",
+            "t.toml:3:1: missing field `nemesis`",
+        ),
         (
             "[[fault]]\nnemesis = \"flush\"\nfor = \"1s\"",
-            "t.toml:5:1: for: the nemesis \"flush\" has no for",
+            "t.toml:5:7: for: the nemesis \"flush\" has no for",
         ),
         (
             "[[fault]]\nnemesis = \"paus\"\nfor = \"1s\"",
@@ -136,24 +141,38 @@ fn scenario_errors_have_a_cause_and_a_location() {
         ("instances = 64", "between 1 and 63"),
         ("[settings]\nnodes = [\"a\"]", "settings.nodes"),
         ("[settings]\nttl = \"3\"", "t.toml:4:7: settings.ttl: "),
+        (
+            "[settings]\nretry.first = \"1s\"\nretry.longest = 3",
+            "t.toml:5:17: settings.",
+        ),
+        ("work = { hold = '1s', 'é' = 1 }", "t.toml:3:23: "),
         ("nodes = ", "t.toml:3:9: not TOML"),
     ];
     for (text, expected) in table {
         let text = format!("about = \"x\"\nduration = \"10s\"\n{text}");
-        let mistakes = parse_scenario("test", "t.toml", &text, &Overrides::default()).unwrap_err();
-        assert_eq!(mistakes.len(), 1, "{text}: {mistakes:#?}");
-        let message = mistakes[0].to_string();
+        let message = error_of(&text);
         assert!(message.contains(expected), "{text}: {message}");
     }
 }
 
 #[test]
-fn only_the_first_errors_of_a_wrong_file_are_reported() {
-    for rest in ["INFO started", "= 1"] {
-        let text = String::from_iter((0..1000).map(|line| format!("line{line} {rest}\n")));
-        let errors = parse_scenario("test", "t.log", &text, &Overrides::default()).unwrap_err();
-        assert_eq!(errors.len(), toml_reader::ERRORS_MAX + 1);
-        assert!(errors[100].to_string().contains("stopped after 100 errors"));
-        assert!(errors[0].to_string().starts_with("t.log:1:"));
+fn an_error_hides_the_secrets_of_the_file() {
+    for text in [
+        "'redis://:Hunter2@a' = 1",
+        "work = 'redis://:Hunter2@a'",
+        "settings = 'redis://:Hunter2@a'",
+        "fault = ['redis://:Hunter2@a']",
+        "fault = [{ nemesis = 'flush', 'redis://:Hunter2@a' = 1 }]",
+        "nodes = ['redis://:Hunter2@a']",
+        "nodes = redis://:Hunter2@a",
+    ] {
+        let message = error_of(&format!("about = 'x'\nduration = '10s'\n{text}"));
+        assert!(message.starts_with("t.toml:3:"), "{message}");
+        assert!(!message.contains("Hunter2"), "{message}");
     }
+}
+
+fn error_of(text: &str) -> String {
+    let parsed = parse_scenario("test", &Source::new("t.toml", text), &Overrides::default());
+    parsed.unwrap_err().to_string()
 }
