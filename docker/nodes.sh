@@ -1,7 +1,7 @@
 #!/bin/sh
 # Starts and stops the nodes of compose.yaml, with either version of Compose.
 #
-#   docker/nodes.sh up [durable|volatile]    starts five nodes, waits until they are healthy, and prints their URLs; if
+#   docker/nodes.sh up [durable|volatile]    starts five nodes, waits until they are healthy, and prints their URLs and names; if
 #                                            all nodes are new, they are declared new, as by `redlock init`; nodes that a killed
 #                                            run of `redlock chaos` has left faulty are repaired
 #   docker/nodes.sh down                     removes all of them, with their data
@@ -46,6 +46,8 @@ up() {
         docker inspect --format 'redis://{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "redlock-$one"
     done | paste -s -d , -)
     echo "export REDLOCK_NODES=$urls"
+    names=$(for one in $services; do echo "redlock-$one"; done | paste -s -d , -)
+    echo "# to inject faults into them: redlock chaos --nodes docker:$names"
 }
 
 down() {

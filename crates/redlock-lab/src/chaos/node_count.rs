@@ -16,7 +16,7 @@ use super::{Args, settings};
 
 const VARIABLE: &str = "REDLOCK_NODES";
 /// The fewest nodes that tolerate a failure.
-pub(super) const NODES_MIN: usize = 3;
+const NODES_MIN: usize = 3;
 
 /// Loads the scenario, for as many nodes as the variable lists if it fits that number. Prints a
 /// notice if the variable has changed the number, or could not.
@@ -69,7 +69,7 @@ pub(super) fn load_scenario(
 }
 
 /// Returns the number of nodes in the variable, if it is set and valid.
-pub(super) fn of_environment() -> Option<usize> {
+fn of_environment() -> Option<usize> {
     let urls = std::env::var(VARIABLE).ok()?;
     let builder = Redlock::builder().flag(VARIABLE, "nodes", &urls);
     Some(builder.settings().ok()?.nodes())
