@@ -20,7 +20,7 @@ pub(super) use decode::{
 };
 pub(super) use encode::{Argument, push_command_header, push_line};
 pub(super) use info::{CLUSTER_MODE, Info, MODE_FIELDS};
-pub(super) use pending_calls::PendingCalls;
+pub(super) use pending_calls::{IDLE_CAPACITY, PendingCalls};
 pub(super) use request::{Pipeline, ReplyShape, Request};
 pub(super) use stall::StallDetector;
 pub(crate) use stream::Stream;

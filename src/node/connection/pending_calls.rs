@@ -5,6 +5,10 @@ use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
 
+/// The number of calls for which an idle connection keeps memory: about half a megabyte. The memory
+/// of a larger burst is freed, whereas steady load allocates none.
+pub(crate) const IDLE_CAPACITY: usize = 1024;
+
 /// The pending calls of one connection. A call occupies a slot until it is finished and its caller
 /// has either taken the result or dropped the call. `T` holds the request and the replies received
 /// so far.
@@ -69,6 +73,10 @@ impl<T> PendingCalls<T> {
     /// Frees the slot of a finished call.
     pub(crate) fn remove(&mut self, slot: usize) {
         self.slots.remove(slot);
+        if self.slots.capacity() > IDLE_CAPACITY && self.slots.is_empty() {
+            self.slots = Slab::new();
+            self.queue.shrink_to(IDLE_CAPACITY);
+        }
     }
 
     /// Records that the caller has dropped the call. Returns whether the call was ever written.
@@ -77,7 +85,7 @@ impl<T> PendingCalls<T> {
         if let CallerState::Finished =
             std::mem::replace(&mut self.slots[slot].caller, CallerState::Dropped)
         {
-            self.slots.remove(slot);
+            self.remove(slot);
         }
         is_written
     }
@@ -105,7 +113,7 @@ impl<T> PendingCalls<T> {
                 slot.is_written = true;
                 return Some((at, &self.slots[at].call));
             }
-            self.slots.remove(at);
+            self.remove(at);
         }
     }
 
@@ -117,7 +125,7 @@ impl<T> PendingCalls<T> {
     pub(crate) fn finish(&mut self, slot: usize) -> Option<Waker> {
         match std::mem::replace(&mut self.slots[slot].caller, CallerState::Finished) {
             CallerState::Waiting(waker) => return Some(waker),
-            CallerState::Dropped => drop(self.slots.remove(slot)),
+            CallerState::Dropped => self.remove(slot),
             CallerState::NotPolled | CallerState::Finished => {}
         }
         None
@@ -128,3 +136,6 @@ impl<T> PendingCalls<T> {
         self.slots.iter().map(|(slot, _)| slot).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;
