@@ -22,4 +22,5 @@ if not is_free or expected_for(queue, tonumber(ARGV[2])) > 0 then
   tell_first(queue, free)
   return 0
 end
+redis.pcall('ZREMRANGEBYSCORE', queue, '-inf', '(0')
 return notify_next(queue, free, nil, ARGV[4]) and 1 or 0
