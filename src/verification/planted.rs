@@ -87,6 +87,9 @@ pub(crate) enum Fault {
     /// Only one try of a client at a time uses what the dealer has dealt, so simultaneous tries for
     /// permits or read locks refuse each other.
     DealtOneAtATime,
+    /// A client that is first on its queue node keeps handing the lock over to its own waiters,
+    /// although other clients may wait on another node.
+    EndlessTurn,
 }
 
 #[cfg(all(redlock_planted, not(debug_assertions)))]
@@ -122,7 +125,7 @@ pub(crate) fn plant(fault: Option<Fault>) {
 
 #[cfg(test)]
 impl Fault {
-    pub(crate) const ALL: [Self; 33] = [
+    pub(crate) const ALL: [Self; 34] = [
         Self::ReusedToken,
         Self::PlainDel,
         Self::NoDrift,
@@ -156,5 +159,6 @@ impl Fault {
         Self::DeadEntriesCount,
         Self::MarkRefusesTry,
         Self::DealtOneAtATime,
+        Self::EndlessTurn,
     ];
 }

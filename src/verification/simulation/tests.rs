@@ -1,12 +1,13 @@
 //! The entry points of the simulation, for `make test` and `make sim`.
 
+use super::fair_turns;
 use super::membership::NodeLists;
 use super::outcome::Outcome;
 use super::shrink::{ShrunkFailure, shrink};
 use super::summary::run_seeds_until_failure;
 use super::workload::STRANDED_BURSTS;
 use super::{FaultSelection, RunConfig, membership_rng, run_seed};
-use crate::verification::planted::Fault;
+use crate::verification::planted::{self, Fault};
 use crate::verification::search_size;
 
 /// With the system allocator, a simulation spends a third of its time on allocation.
@@ -82,6 +83,10 @@ fn planted_bugs_are_found() {
     };
     let mut missed = Vec::new();
     for bug in bugs {
+        if *bug == Fault::EndlessTurn {
+            missed.extend((!is_found_by_sweep(*bug)).then_some(*bug));
+            continue;
+        }
         let seeds = (0..limit).filter(|seed| can_trigger(*bug, *seed));
         let wrong = run_seeds_until_failure(seeds, Some(*bug)).first_failure;
         let name = format!("{bug:?}");
@@ -103,6 +108,20 @@ fn planted_bugs_are_found() {
         }
     }
     assert!(missed.is_empty(), "not found in {limit} seeds: {missed:?}");
+}
+
+/// Whether `bug` starves a replica in the sweep of fair turns. The seeds have no distant zones.
+fn is_found_by_sweep(bug: Fault) -> bool {
+    planted::plant(Some(bug));
+    let mut scenarios = fair_turns::quick_scenarios().into_iter();
+    let found = scenarios.find_map(|scenario| Some((scenario, scenario.find_starvation()?)));
+    planted::plant(None);
+    let Some((scenario, starvation)) = found else {
+        return false;
+    };
+    println!("{:<22} {starvation}", format!("{bug:?}"));
+    assert_eq!(scenario.find_starvation(), None, "without {bug:?}");
+    true
 }
 
 /// Whether `bug` can have an effect in `seed`. Some bugs are in the rules for a change of the node
