@@ -78,8 +78,6 @@ fn apply_to_toml<'a>(
         let mut new = match new {
             Value::Time(_) => value(new.to_string()),
             Value::Share(share) => value(share),
-            #[expect(clippy::cast_possible_wrap, reason = "a few dozen nodes")]
-            Value::Count(count) => value(count as i64),
         };
         // Keep the value's "decor", which holds its trailing comment.
         if let (Some(old), Some(new)) = (

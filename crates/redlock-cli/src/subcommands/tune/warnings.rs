@@ -1,4 +1,4 @@
-//! The objections of `redlock tune` that need no measurement, because they hold on any nodes.
+//! The objections to settings that need no measurement, because they hold on any nodes.
 //! `redlock config` shows them as warnings.
 
 use std::time::Duration;
