@@ -1,14 +1,21 @@
-//! Writing of proposals into a settings file, preserving its comments and formatting.
+//! Writing of proposals into a settings file. The text is edited in place, because printing a parsed
+//! document would reorder dotted keys and change line endings.
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
+use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
 
 use redlock_console::Failure;
-use toml_edit::{DocumentMut, TomlError, value};
+use toml_edit::{Document, Item, TomlError};
 
 use super::proposals::{Proposal, Value};
+
+/// The table that has the settings in a service's own file.
+const SERVICE_TABLE: &str = "redlock";
+/// The byte order mark that some editors write.
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Checks that the file is writable and is valid TOML. Called before the measurement starts.
 pub(super) fn check_writable_toml(path: &Path) -> Result<(), Failure> {
@@ -16,19 +23,31 @@ pub(super) fn check_writable_toml(path: &Path) -> Result<(), Failure> {
         .write(true)
         .open(path)
         .map_err(Failure::refused("write the settings file"))?;
-    read(path).map(drop)
+    read_setting_names(path).map(drop)
 }
 
-pub(super) fn read(path: &Path) -> Result<DocumentMut, Failure> {
+/// Returns the names of the settings that the file has.
+pub(super) fn read_setting_names(path: &Path) -> Result<Vec<String>, Failure> {
     fs::read_to_string(path)
-        .and_then(|text| parse(&text))
+        .and_then(|text| setting_names(&text))
         .map_err(Failure::refused("read the settings file"))
+}
+
+fn setting_names(text: &str) -> io::Result<Vec<String>> {
+    let document = parse(text)?;
+    let table = service_table(&document).unwrap_or(document.as_item());
+    let entries = table.as_table_like().into_iter().flat_map(|it| it.iter());
+    Ok(entries.map(|(name, _)| name.to_owned()).collect())
+}
+
+fn service_table<'a>(document: &'a Document<&str>) -> Option<&'a Item> {
+    document.get(SERVICE_TABLE).filter(|it| it.is_table_like())
 }
 
 /// Parses a settings file. An error names its line, but does not quote it as the parser would,
 /// because the line may contain a password.
-fn parse(text: &str) -> io::Result<DocumentMut> {
-    text.parse().map_err(|error: TomlError| {
+fn parse(text: &str) -> io::Result<Document<&str>> {
+    Document::parse(text).map_err(|error: TomlError| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.unwrap_or_default().matches('\n').count() + 1;
         io::Error::other(format!("line {line}: not TOML: {}", error.message()))
@@ -65,63 +84,84 @@ fn read_and_edit(path: &Path, proposals: &[Proposal]) -> Result<String, Failure>
     text.map_err(Failure::refused("change the settings file"))
 }
 
-/// The byte order mark that some editors write. The TOML parser drops it, so it has to be restored
-/// after an edit, like CRLF line endings.
-const BYTE_ORDER_MARK: &str = "\u{feff}";
-
 fn apply_to_toml<'a>(
     text: &str,
     values: impl Iterator<Item = (&'a str, Value)>,
 ) -> io::Result<String> {
-    let mut document = parse(text)?;
-    for (setting, new) in values {
-        let mut new = match new {
-            Value::Time(_) => value(new.to_string()),
-            Value::Share(share) => value(share),
+    let mut text = text.to_owned();
+    for (setting, value) in values {
+        let value = match value {
+            Value::Time(_) => format!("\"{value}\""),
+            Value::Share(share) => format!("{share:?}"),
         };
-        // Keep the value's "decor", which holds its trailing comment.
-        if let (Some(old), Some(new)) = (
-            document.get(setting).and_then(|old| old.as_value()),
-            new.as_value_mut(),
-        ) {
-            *new.decor_mut() = old.decor().clone();
-        }
-        document[setting] = new;
+        let edit = plan_edit(&parse(&text)?, setting, value);
+        text.replace_range(edit.range, &edit.text);
     }
-    let mark = if text.starts_with(BYTE_ORDER_MARK) {
-        BYTE_ORDER_MARK
-    } else {
-        ""
-    };
-    Ok(format!(
-        "{mark}{}",
-        restore_line_endings(
-            text.trim_start_matches(BYTE_ORDER_MARK),
-            document.to_string().trim_start_matches(BYTE_ORDER_MARK)
-        )
-    ))
+    Ok(text)
 }
 
-/// Restores the line endings of `before` in `edited`, because the parser normalizes them. A new
-/// line gets the ending of the line above it.
-fn restore_line_endings(before: &str, edited: &str) -> String {
-    // Match lines by their key, which an edit does not change.
-    let name = |line: &str| line.split('=').next().unwrap_or_default().trim().to_owned();
-    let end = |line: &str| if line.ends_with("\r\n") { "\r\n" } else { "\n" };
-    let mut known = before.split_inclusive('\n');
-    let mut text = String::with_capacity(before.len());
-    let mut last = before.split_inclusive('\n').next().map_or("\n", end);
-    for line in edited.split_inclusive('\n') {
-        let mut ahead = known.clone();
-        if let Some(same) = ahead.find(|known| name(known) == name(line)) {
-            (known, last) = (ahead, end(same));
+/// The replacement of a part of a file.
+struct Edit {
+    range: Range<usize>,
+    text: String,
+}
+
+/// Replaces the value of a setting, or else adds the setting after the last value of its table.
+fn plan_edit(document: &Document<&str>, setting: &str, value: String) -> Edit {
+    let text = document.raw();
+    let service = service_table(document);
+    let table = service.unwrap_or(document.as_item());
+    if let Some(range) = table.get(setting).and_then(Item::span) {
+        return Edit { range, text: value };
+    }
+    let assignment = format!("{setting} = {value}");
+    let values = table.as_table_like().into_iter();
+    let values = values.flat_map(|table| table.get_values());
+    let last = values.filter_map(|(_, it)| Some(it.span()?.end)).max();
+    let span = table.span().unwrap_or_default();
+    match (service, last) {
+        (Some(Item::Value(_)), Some(last)) => Edit::insert(last, format!(", {assignment}")),
+        (Some(Item::Value(_)), None) => Edit::insert(span.start + "{".len(), assignment),
+        (Some(Item::Table(table)), Some(last)) if table.is_dotted() => {
+            Edit::add_lines(text, last, &[&format!("{SERVICE_TABLE}.{assignment}")])
         }
-        match line.strip_suffix('\n') {
-            Some(line) => text.extend([line.trim_end_matches('\r'), last]),
-            None => text.push_str(line),
+        (_, Some(last)) => Edit::add_lines(text, last, &[&assignment]),
+        // Only headers such as `[redlock.retry]` name the table.
+        (Some(Item::Table(table)), None) if table.is_implicit() => {
+            let header = format!("[{SERVICE_TABLE}]");
+            Edit::add_lines(text, text.trim_end().len(), &["", &header, &assignment])
+        }
+        (Some(_), None) => Edit::add_lines(text, span.end, &[&assignment]),
+        (None, None) => {
+            let start = text.len() - text.trim_start_matches(BYTE_ORDER_MARK).len();
+            Edit::insert(start, assignment + line_ending(text))
         }
     }
-    text
+}
+
+impl Edit {
+    fn insert(at: usize, text: String) -> Self {
+        Self {
+            range: at..at,
+            text,
+        }
+    }
+
+    /// Adds `lines` below the line of `text` that contains `offset`.
+    fn add_lines(text: &str, offset: usize, lines: &[&str]) -> Self {
+        let rest = &text[offset..];
+        let end = offset + rest.find(['\r', '\n']).unwrap_or(rest.len());
+        let ending = line_ending(if end < text.len() { rest } else { text });
+        Self::insert(end, format!("{ending}{}", lines.join(ending)))
+    }
+}
+
+/// Returns the ending of the first line.
+fn line_ending(text: &str) -> &'static str {
+    match text.split_once('\n') {
+        Some((line, _)) if line.ends_with('\r') => "\r\n",
+        Some(_) | None => "\n",
+    }
 }
 
 #[cfg(test)]
