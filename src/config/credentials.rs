@@ -13,6 +13,9 @@ use super::secret_files::ReloadableFile;
 use crate::error::SettingsError;
 use crate::types::{Login, Secret};
 
+/// The user of a connection that has not logged in.
+const DEFAULT_USER: &str = "default";
+
 /// The configured user and password of a node. Either may be missing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
@@ -57,7 +60,7 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// Fails if the result has a user but no password.
+    /// Fails if the result has a user but no password. The user `default` then needs no login.
     pub(super) fn resolve_with_common(
         &self,
         common: &Self,
@@ -69,6 +72,9 @@ impl Credentials {
             password: None,
         } = &all
         {
+            if name == DEFAULT_USER {
+                return Ok(Self::default());
+            }
             return Err(SettingsError::Malformed {
                 setting: if self.username.is_some() {
                     user
