@@ -14,6 +14,9 @@ use crate::types::RespVersion;
 /// The scheme suffix of a URL whose hosts are sentinels.
 const SENTINEL_SUFFIX: &str = "+sentinel";
 
+/// The scheme of Celery, which lists one URL for each sentinel.
+const CELERY_SCHEME: &str = "sentinel";
+
 /// The schemes of a URL whose path is that of a Unix socket.
 const SOCKET_SCHEMES: [&str; 3] = ["unix", "redis+unix", "valkey+unix"];
 
@@ -37,6 +40,10 @@ const CONNECTION_STRING_PROBLEM: &str = "this looks like a connection string wit
 /// environment variable without splitting it.
 const SEVERAL_URLS_PROBLEM: &str = "one string contains several URLs; in code or a file, pass a list (for example with \
      `split(',')`), and in REDLOCK_NODES or a flag, separate the URLs with commas";
+
+/// The error text for a URL with [`CELERY_SCHEME`].
+const CELERY_PROBLEM: &str = "sentinel:// is Celery's notation; write one URL with the hosts of all \
+    sentinels, and with Celery's master_name as the service";
 
 /// The error text for redis-rs's way to turn off certificate verification. A URL often comes from a
 /// provider's environment variable, so it must not be able to weaken security.
@@ -89,6 +96,9 @@ impl NodeUrl {
         let (scheme, rest) = split_scheme(text).unwrap_or(("", text));
         let scheme = scheme.to_ascii_lowercase();
         let url = format!("URL number {number}");
+        if scheme == CELERY_SCHEME {
+            return Err(url_error(&scheme, url, CELERY_PROBLEM));
+        }
         let mut further = rest.split([',', ' ', ';', '\n']).skip(1);
         let has_scheme = |part: &str| {
             let mut schemes = ["redis", "valkey", "unix"].into_iter();
@@ -382,7 +392,7 @@ fn percent_decode(part: &str) -> Result<String, &'static str> {
 /// Builds the error for an invalid URL with this scheme. `url` is the text that identifies the URL
 /// in the message.
 fn url_error(scheme: &str, url: String, problem: &str) -> SettingsError {
-    let expected = if scheme.ends_with(SENTINEL_SUFFIX) {
+    let expected = if scheme.ends_with(SENTINEL_SUFFIX) || scheme == CELERY_SCHEME {
         SENTINEL_URL_SYNTAX
     } else if SOCKET_SCHEMES.contains(&scheme) {
         SOCKET_URL_SYNTAX

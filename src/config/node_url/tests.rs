@@ -141,6 +141,20 @@ fn no_error_shows_a_password() {
     }
 }
 
+#[test]
+fn the_error_for_celerys_list_of_sentinels_names_our_notation() {
+    for url in [
+        "sentinel://a:26379",
+        "sentinel://a/6;sentinel://b/6",
+        "sentinel://:hunter2@a/6;sentinel://:hunter2@b/6",
+    ] {
+        let text = NodeUrl::parse(1, url).unwrap_err().to_string();
+        assert!(text.contains("master_name"), "{text}");
+        assert!(text.contains("expected redis+sentinel://"), "{text}");
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
 /// The text after the `@` would otherwise become the host, which messages show.
 #[test]
 fn a_connection_string_with_an_at_sign_in_its_password_is_refused_and_not_shown() {
