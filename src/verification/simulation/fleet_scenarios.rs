@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use redlock_sim::{Data, Persistence, Settings};
+use redlock_sim::{Data, Persistence, Server, Settings};
 
 use super::HEALTHY_ROUTE;
 use super::clock::{ClientEnv, MachineClock, TrueTime};
@@ -146,4 +146,22 @@ async fn many_clients_starting_after_all_nodes_restart_acquire_safely_and_in_tim
     assert!(lasted < TTL * 6, "{lasted:?}");
     assert_eq!(fleet.take_peak_connect_count(), 1);
     drop(clients);
+}
+
+/// A flush of a majority has the longest quarantine, because the other node still names the former
+/// servers. With this drift it can exceed 30 s, depending on when the client last observed the nodes.
+#[tokio::test(start_paused = true)]
+async fn the_default_max_wait_outlasts_the_quarantine_after_a_flush() {
+    for offset in (0..5).map(|step| Duration::from_millis(500) * step) {
+        let fleet = Fleet::new();
+        let builder = Fleet::builder().clock_drift_factor(0.09);
+        let redlock = fleet.connect_with(0, builder).await;
+        redlock.ready(TTL * 6).await.unwrap();
+        tokio::time::sleep(offset).await;
+        for server in &fleet.network.servers()[..2] {
+            server.with(Server::flush);
+        }
+        let locked = redlock.lock("job").await;
+        assert!(locked.is_ok(), "{offset:?}: {locked:?}");
+    }
 }
