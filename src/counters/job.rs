@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::metrics::{Labels, MetricUpdate, update_named_metric};
+use super::gauge::Gauge;
+use super::metrics::{MetricUpdate, Series};
 
+/// The label that names a job. It is not called `job`, which Prometheus uses for the scrape target.
+const NAME_LABEL: &str = "lock";
 const TICKS: &str = "redlock_job_ticks_total";
 const LAST_SUCCESS: &str = "redlock_job_last_success_timestamp_seconds";
 
@@ -57,7 +60,7 @@ impl JobCounters {
     /// that never succeeds.
     pub(crate) fn register(name: &str) -> Self {
         let this = Self { name: name.into() };
-        this.update(LAST_SUCCESS, &[], MetricUpdate::Gauge(0.0));
+        Gauge::new(LAST_SUCCESS, NAME_LABEL, &this.name).register();
         for end in TickEnd::ALL {
             this.record_ticks(end, 0);
         }
@@ -67,13 +70,13 @@ impl JobCounters {
     pub(crate) fn record_ticks(&self, end: TickEnd, count: u64) {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let labels = [("outcome", end.label())];
-        self.update(TICKS, &labels, MetricUpdate::Counter(count));
+        let ticks = Series::new(TICKS, Some((NAME_LABEL, &self.name)), &labels);
+        ticks.update(MetricUpdate::Counter(count));
     }
 
     /// `now` is the time since 1970.
     pub(crate) fn record_success_time(&self, now: Duration) {
-        let seconds = MetricUpdate::SetGauge(now.as_secs_f64());
-        self.update(LAST_SUCCESS, &[], seconds);
+        Gauge::new(LAST_SUCCESS, NAME_LABEL, &self.name).set(now.as_secs_f64());
     }
 
     /// Starts counting a tick that this replica has claimed.
@@ -82,11 +85,6 @@ impl JobCounters {
             counters: self,
             end: TickEnd::Interrupted,
         }
-    }
-
-    fn update(&self, metric: &'static str, labels: Labels<'_>, change: MetricUpdate) {
-        // The label is not called `job`, which Prometheus uses for the scrape target.
-        update_named_metric(metric, Some(("lock", &self.name)), labels, change);
     }
 }
 

@@ -1,32 +1,37 @@
 //! The time series of waits, holds and losses, which a lock's option `kind` labels.
 
+use std::sync::Arc;
+
 use super::Outcome;
-use super::metrics::{MetricUpdate, Series};
+use super::gauge::Gauge;
+use super::metrics::{Labels, MetricUpdate, Series};
 use crate::error::Loss;
 
-/// The time series of the locks of one kind, or of all locks without a kind.
+/// The time series of the locks of one kind. For locks without a kind, the label is empty and not
+/// absent, because some recorders require the same label names on all series of a metric.
 pub(crate) struct KindSeries {
-    label: Option<(&'static str, &'static str)>,
-    pub(super) waiting: Series,
+    kind: Arc<str>,
+    pub(super) waiting: Gauge,
     /// Indexed by [`Outcome`].
     pub(super) wait_seconds: [Series; Outcome::ALL.len()],
-    pub(super) leases_held: Series,
+    pub(super) leases_held: Gauge,
     pub(super) hold_seconds: Series,
 }
 
 impl KindSeries {
     /// Also creates each loss counter with the value zero. An alert on an increase needs an earlier
     /// sample, and would otherwise miss the first loss in the process.
-    pub(super) fn register(kind: Option<&'static str>) -> Self {
-        let label = kind.map(|kind| ("kind", kind));
-        let series = |name, other| labelled_series(name, [label, other]);
+    pub(super) fn register(kind: &str) -> Self {
+        let kind = Arc::from(kind);
         let this = Self {
-            label,
-            waiting: series("redlock_waiting", None),
-            wait_seconds: Outcome::ALL
-                .map(|outcome| series("redlock_wait_seconds", Some(("outcome", outcome.label())))),
-            leases_held: series("redlock_leases_held", None),
-            hold_seconds: series("redlock_hold_seconds", None),
+            waiting: Gauge::new("redlock_waiting", "kind", &kind),
+            wait_seconds: Outcome::ALL.map(|outcome| {
+                let labels = [("outcome", outcome.label())];
+                series_of_kind("redlock_wait_seconds", &kind, &labels)
+            }),
+            leases_held: Gauge::new("redlock_leases_held", "kind", &kind),
+            hold_seconds: series_of_kind("redlock_hold_seconds", &kind, &[]),
+            kind,
         };
         for reason in Loss::KINDS {
             this.losses(reason).update(MetricUpdate::Counter(0));
@@ -35,15 +40,10 @@ impl KindSeries {
     }
 
     pub(super) fn losses(&self, reason: &'static str) -> Series {
-        let labels = [self.label, Some(("reason", reason))];
-        labelled_series("redlock_losses_total", labels)
+        series_of_kind("redlock_losses_total", &self.kind, &[("reason", reason)])
     }
 }
 
-fn labelled_series(
-    name: &'static str,
-    labels: [Option<(&'static str, &'static str)>; 2],
-) -> Series {
-    let labels: Vec<_> = labels.into_iter().flatten().collect();
-    Series::new(name, None, &labels)
+fn series_of_kind(metric: &'static str, kind: &Arc<str>, labels: Labels<'_>) -> Series {
+    Series::new(metric, Some(("kind", kind)), labels)
 }
