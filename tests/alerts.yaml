@@ -254,6 +254,34 @@ tests:
           - exp_labels: { severity: warning, lock: hourly }
             exp_annotations: { summary: The ticks of the periodic job hourly keep failing }
 
+  # Each restart resets the last success. Beside them are a job whose runs take hours, one that fails, and one that dies once.
+  - name: a minutely and an hourly job that begin to kill their process
+    interval: 1m
+    input_series:
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="minutely"}', values: 0+60x380 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="minutely"}', values: 0+60x200 0x179 }
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="hourly"}', values: 8400x199 12000x59 15600x59 19200x59 22800 }
+      - { series: 'redlock_job_last_success_timestamp_seconds{lock="hourly"}', values: 8400x199 12000x59 0x120 }
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="long"}', values: 0+60x380 }
+      - { series: 'redlock_job_ticks_total{lock="long", outcome="skipped"}', values: 0+1x380 }
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="fails"}', values: 0+60x380 }
+      - { series: 'redlock_job_ticks_total{lock="fails", outcome="failed"}', values: 0+1x380 }
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="once"}', values: 0x199 12000x180 }
+    alert_rule_test:
+      - { alertname: RedlockPeriodicJobUnfinished, eval_time: 220m, exp_alerts: [] }
+      - alertname: RedlockPeriodicJobUnfinished
+        eval_time: 225m
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: minutely }
+            exp_annotations: { summary: "The periodic job minutely has ticks, but none of its runs ends" }
+      - alertname: RedlockPeriodicJobUnfinished
+        eval_time: 365m
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: minutely }
+            exp_annotations: { summary: "The periodic job minutely has ticks, but none of its runs ends" }
+          - exp_labels: { severity: warning, lock: hourly }
+            exp_annotations: { summary: "The periodic job hourly has ticks, but none of its runs ends" }
+
   # The replicas are replaced after 200 and 205 minutes. No leader is scraped for two minutes each time. The deploy interrupts
   # a run of several hours twice, and the first old replica misses a tick. Another job fails every other tick, and a third fails once.
   - name: a healthy service during a rolling deploy
@@ -269,6 +297,8 @@ tests:
       - { series: 'redlock_job_ticks_total{lock="long", outcome="skipped", instance="new-2"}', values: _x206 0+1x200 }
       - { series: 'redlock_job_last_success_timestamp_seconds{lock="long", instance="old-1"}', values: 60x199 stale }
       - { series: 'redlock_job_last_success_timestamp_seconds{lock="long", instance="new-2"}', values: _x206 0x200 }
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="long", instance="new-1"}', values: _x201 12060x200 }
+      - { series: 'redlock_job_last_tick_timestamp_seconds{lock="long", instance="new-2"}', values: _x206 12360+60x200 }
       - { series: 'redlock_job_ticks_total{lock="flaky", outcome="failed", instance="old-2"}', values: 0+1x204 stale }
       - { series: 'redlock_job_last_success_timestamp_seconds{lock="flaky", instance="old-2"}', values: 0+60x204 stale }
       - { series: 'redlock_job_ticks_total{lock="flaky", outcome="failed", instance="new-1"}', values: _x201 0+1x200 }
@@ -276,6 +306,6 @@ tests:
       - { series: 'redlock_job_ticks_total{lock="once", outcome="failed", instance="new-1"}', values: _x201 0x9 1x190 }
       - { series: 'redlock_job_last_success_timestamp_seconds{lock="once", instance="new-1"}', values: _x201 0x200 }
     promql_expr_test:
-      - expr: count_over_time(ALERTS{alertname=~"RedlockNoLeader|RedlockPeriodicJobFailing", alertstate="firing"}[400m])
+      - expr: count_over_time(ALERTS{alertname=~"RedlockNoLeader|RedlockPeriodicJob.*", alertstate="firing"}[400m])
         eval_time: 400m
         exp_samples: []

@@ -10,6 +10,7 @@ use super::metrics::{MetricUpdate, Series};
 const NAME_LABEL: &str = "lock";
 const TICKS: &str = "redlock_job_ticks_total";
 const LAST_SUCCESS: &str = "redlock_job_last_success_timestamp_seconds";
+const LAST_TICK: &str = "redlock_job_last_tick_timestamp_seconds";
 
 /// How a tick has ended on this replica. `docs/monitoring.md` explains each label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,12 @@ impl JobCounters {
         let labels = [("outcome", end.label())];
         let ticks = Series::new(TICKS, Some((NAME_LABEL, &self.name)), &labels);
         ticks.update(MetricUpdate::Counter(count));
+    }
+
+    /// Records that `tick`, a time since 1970, is due. A run that ends with its process counts no
+    /// outcome, so only this gauge shows that ticks pass.
+    pub(crate) fn record_due_tick(&self, tick: Duration) {
+        Gauge::new(LAST_TICK, NAME_LABEL, &self.name).set(tick.as_secs_f64());
     }
 
     /// `now` is the time since 1970.
