@@ -108,7 +108,7 @@ async fn zero_and_maximal_retry_delays_respect_max_wait_and_nothing_overflows() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shutdown_releases_held_locks_and_refuses_new_ones() {
+async fn shutdown_awaits_releases_keeps_held_keys_and_refuses_new_locks() {
     let cluster = servers(3);
     let redlock = client(&cluster).await;
     let guard = redlock.lock(KEY).await.unwrap();
@@ -121,8 +121,10 @@ async fn shutdown_releases_held_locks_and_refuses_new_ones() {
     redlock.shutdown().await;
     for node in 0..3 {
         let keys = cluster.keys(node).unwrap();
-        assert_eq!(keys, [""; 0], "the shutdown waits for the nodes");
+        let is_released = keys.iter().all(|key| key == KEY);
+        assert!(is_released, "the shutdown waits for the nodes: {keys:?}");
     }
+    assert!(try_lock(&client(&cluster).await, KEY).await.is_err());
     let waiter_result = tokio::time::timeout(SLACK, waiter).await.unwrap().unwrap();
     for refused in [
         waiter_result,
@@ -134,4 +136,5 @@ async fn shutdown_releases_held_locks_and_refuses_new_ones() {
     assert!(matches!(lost(&guard).await, Loss::ShutDown { .. }));
     assert!(!guard.is_valid());
     assert_eq!(guard.release().await, Ok(Released::AlreadyExpired));
+    no_keys(&cluster).await;
 }

@@ -127,10 +127,10 @@ fn shutdown_waits_for_all_releases_while_a_slow_node_keeps_replying() {
                 while before - keys() < PART && resumed.elapsed() < limit / 16 {}
             }
         });
+        drop(guards);
         runtime.block_on(redlock.shutdown());
         assert_eq!(cluster.keys(0).unwrap(), [""; 0]);
     });
-    drop(guards);
 }
 
 /// The loss is announced at once, although the extension itself waits for nodes that may still extend.

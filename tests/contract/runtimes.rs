@@ -425,5 +425,6 @@ fn locks_are_released_on_threads_without_a_runtime() {
     let guard = hold(&guest, &redlock, KEY);
     block_on(redlock.shutdown());
     assert!(!guard.is_valid());
+    drop(guard);
     guest.block_on(no_keys(&cluster));
 }

@@ -5,7 +5,7 @@ use shuttle::{future, thread};
 use super::*;
 use crate::lease::Coordinator;
 use crate::lease::schedule::EXIT_DELAY;
-use crate::lease::shared_lease::shuttle_tests::hold;
+use crate::lease::shared_lease::shuttle_tests::{NODE, hold};
 use crate::verification::shuttle_harness::{explore, finds, with_client};
 
 /// A lease is taken while the task of an earlier one ends.
@@ -78,6 +78,25 @@ fn planted_shutdown_that_skips_leases_under_check_is_detected() {
             leases
                 .iter()
                 .for_each(|lease| lease.end(EndReason::ShutDown));
+        });
+    });
+}
+
+/// Whichever comes last, the shutdown or the guard's drop, the keys are released, and not before
+/// that drop.
+#[test]
+fn the_drop_of_a_guard_releases_its_keys_beside_a_shutdown() {
+    explore(|| {
+        with_client(|coordinator, _| {
+            let lease = hold(&coordinator).unwrap();
+            let held = Arc::clone(&lease);
+            let holder = thread::spawn(move || {
+                assert!(!held.lock_inner().state.is_released(NODE));
+                held.handle_guard_dropped();
+            });
+            coordinator.end_all_leases(EndReason::ShutDown);
+            holder.join().unwrap();
+            assert!(lease.lock_inner().state.is_released(NODE));
         });
     });
 }

@@ -11,6 +11,8 @@ use crate::{Drained, LockError, Loss, Redlock, Retry};
 const SECOND: Duration = Duration::from_secs(1);
 /// The default TTL.
 const TTL: Duration = Duration::from_secs(10);
+/// The default `node_timeout`.
+const NODE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Longer than the quarantine of new nodes, and than any wait in these scenarios.
 const LONG: Duration = Duration::from_secs(120);
 /// Long enough for the few round trips of a hand-over, and shorter than any poll interval.
@@ -142,13 +144,49 @@ async fn a_drain_does_not_wait_for_the_guard_of_a_lost_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_ends_a_drain_and_releases_the_locks() {
+async fn a_shutdown_ends_a_drain_and_the_leases() {
     let (fleet, stopping, _) = two_clients().await;
     let guard = stopping.lock(KEY).await.unwrap();
     let cancelled = tokio::time::timeout(TTL * 2, stopping.drain(LONG)).await;
     assert!(cancelled.is_err() && guard.is_valid() && guard.is_draining());
     let began = fleet.time.now();
     join(stopping.drain(LONG), stopping.shutdown()).await;
-    assert!(fleet.time.now() - began < ROUND_TRIPS);
+    assert!(fleet.time.now() - began < NODE_TIMEOUT + ROUND_TRIPS);
+    assert!(matches!(guard.check(), Err(Loss::ShutDown { .. })));
+}
+
+/// A holder passes `check` and begins a step. The client shuts down during that step.
+#[tokio::test(start_paused = true)]
+async fn after_a_shutdown_a_lock_is_passed_on_when_its_guard_is_dropped_or_its_keys_expire() {
+    for is_dropped in [true, false] {
+        let (fleet, stopping, other) = two_clients().await;
+        let guard = stopping.lock(KEY).await.unwrap();
+        let next = tokio::spawn(other.lock(KEY).max_wait(LONG));
+        let deadline = fleet.time.now() + guard.remaining();
+        stopping.shutdown().await;
+        sleep(TTL / 2).await;
+        assert!(!next.is_finished());
+        let mut free_at = deadline..deadline + TTL;
+        if is_dropped {
+            drop(guard);
+            free_at = fleet.time.now()..fleet.time.now() + ROUND_TRIPS;
+        }
+        drop(next.await.unwrap().unwrap());
+        assert!(free_at.contains(&fleet.time.now()), "{is_dropped}");
+    }
+}
+
+/// The process may exit as soon as `shutdown` returns.
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_awaits_the_release_of_a_holder_that_stops_at_the_loss() {
+    let (fleet, stopping, _) = two_clients().await;
+    let guard = stopping.lock(KEY).await.unwrap();
+    tokio::spawn(async move {
+        guard.lost().await;
+        sleep(NODE_TIMEOUT / 5).await;
+    });
+    let began = fleet.time.now();
+    stopping.shutdown().await;
+    assert!(fleet.time.now() - began < NODE_TIMEOUT);
     assert_eq!(nodes_with_key(&fleet), 0);
 }

@@ -43,8 +43,11 @@ fn main() -> Result {
     let guard = runtime.block_on(async { redlock.lock("last").await })?;
     runtime.block_on(redlock.shutdown());
     assert!(!guard.is_valid());
+    assert!(is_held(&rival, "last")?);
+    drop(guard);
+    runtime.block_on(redlock.shutdown());
     assert!(!is_held(&rival, "last")?);
-    println!("ok: shutdown releases");
+    println!("ok: after a shutdown, the guard's drop releases");
     println!("PASSED");
     Ok(())
 }
