@@ -39,6 +39,28 @@ async fn a_tick_runs_at_whichever_step_its_replica_begins_to_drain() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_run_gets_other_locks_at_whichever_step_its_replica_calls_drain_after() {
+    for drains_at in (1..200).step_by(7) {
+        let cluster = InProcessCluster::new();
+        let redlock = cluster.connect().await;
+        let job = redlock.periodic_job(JOB).unwrap();
+        cluster.delay(MILLISECOND * 20);
+        let billing = job.run_once(cluster.now(), async |_, guard| {
+            sleep(SECOND).await;
+            assert!(guard.is_draining());
+            assert_eq!(
+                run(&job, cluster.now()).await,
+                Err(TickError::NotClaimed(LockError::ShutDown))
+            );
+            redlock.lock("lock:account").await?.finish().await
+        });
+        let draining = redlock.drain_after(DRAIN_TIMEOUT, async {});
+        let results = tokio::join!(billing, after(MILLISECOND * drains_at, draining));
+        assert_eq!(results, (Ok(Ran(())), Drained::InTime), "{drains_at}");
+    }
+}
+
 /// The nodes have executed the attempt, so other replicas may have skipped the tick.
 #[tokio::test(start_paused = true)]
 async fn a_claim_whose_replies_are_late_is_retried_during_a_drain() {

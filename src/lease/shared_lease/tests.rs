@@ -35,6 +35,7 @@ pub(in crate::lease) fn won(coordinator: &Arc<Coordinator>, name: &str) -> Arc<S
         terms,
         FenceProposal::Off,
         labels,
+        Cutoff::DrainBegins,
     );
     let mut inner = lease.lock_inner();
     let state = &mut inner.state;

@@ -190,3 +190,54 @@ async fn a_shutdown_awaits_the_release_of_a_holder_that_stops_at_the_loss() {
     assert!(fleet.time.now() - began < NODE_TIMEOUT);
     assert_eq!(nodes_with_key(&fleet), 0);
 }
+
+/// The leader needs a further lock long after the request has ended.
+#[tokio::test(start_paused = true)]
+async fn drain_after_refuses_terms_at_once_and_other_locks_when_requests_and_terms_have_ended() {
+    let (_fleet, stopping, other) = two_clients().await;
+    let election = stopping.election("leader").unwrap();
+    let leadership = election.campaign().await.unwrap();
+    let follower = election.spawn().unwrap();
+    let worker = stopping.lock("worker").await.unwrap();
+    let _held = other.lock(KEY).await.unwrap();
+    let waiter = tokio::spawn(stopping.lock(KEY).max_wait(LONG));
+    let request = async {
+        assert!(stopping.is_draining());
+        assert!(!stopping.lock("request").await.unwrap().is_draining());
+        let refused = stopping.election("free").unwrap().try_campaign().await;
+        assert_eq!(refused.err(), Some(LockError::ShutDown));
+        let mut terms = follower.subscribe();
+        assert_eq!(terms.changed().await, Ok(None));
+        assert_eq!(terms.changed().await, Err(LockError::ShutDown));
+    };
+    let work = async {
+        leadership.draining().await;
+        sleep(TTL * 2).await;
+        assert!(leadership.is_draining() && !worker.is_draining());
+        drop(stopping.lock("step").await.unwrap());
+        leadership.finish().await.unwrap();
+        worker.draining().await;
+        worker.finish().await.unwrap();
+    };
+    let (drained, ()) = join(stopping.drain_after(LONG, request), work).await;
+    assert_eq!(drained, Drained::InTime);
+    assert_eq!(waiter.await.unwrap().unwrap_err(), LockError::ShutDown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_hangs_times_drain_after_out_and_its_lock_is_not_released() {
+    for names in [vec![], vec![KEY]] {
+        let (fleet, stopping, _) = two_clients().await;
+        let request = async {
+            let _guards = join_all(names.iter().map(|name| stopping.lock(name))).await;
+            std::future::pending().await
+        };
+        let began = fleet.time.now();
+        let drained = stopping.drain_after(TTL * 2, request).await;
+        assert!(fleet.time.now() - began < TTL * 2 + ROUND_TRIPS);
+        let abandoned = names.iter().map(ToString::to_string).collect();
+        assert_eq!(drained, Drained::TimedOut { abandoned });
+        sleep(ROUND_TRIPS).await;
+        assert_eq!(nodes_with_key(&fleet), NODES * names.len());
+    }
+}
