@@ -46,7 +46,7 @@ async fn run_replica(nodes: &str) -> Result<()> {
     let mut sigterm = signal(SignalKind::terminate())?;
     let schedule = tokio::spawn(job.run_every(INTERVAL, make_report)?);
     sigterm.recv().await;
-    let drained = redlock.drain(DRAIN_TIMEOUT).await;
+    let drained = redlock.drain_after(DRAIN_TIMEOUT, async {}).await;
     schedule.await?;
     ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
     Ok(())

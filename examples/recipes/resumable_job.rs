@@ -14,8 +14,8 @@ pub trait Invoices: Send + Sync + 'static {
     fn write(&self, invoice: u64, fence: i64) -> impl Future<Output = Result<()>> + Send;
 }
 
-pub fn schedule_invoices(jobs: &Redlock, database: impl Invoices) -> Result<JoinHandle<()>> {
-    let invoices = jobs
+pub fn schedule_invoices(redlock: &Redlock, database: impl Invoices) -> Result<JoinHandle<()>> {
+    let invoices = redlock
         .periodic_job("lock:invoices")?
         .max_wait(Duration::ZERO) // skips the ticks during a run
         .max_hold(60 * MINUTE)

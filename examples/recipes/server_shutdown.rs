@@ -1,33 +1,58 @@
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use redlock_quorum::{Drained, Redlock};
+use anyhow::ensure;
+use axum::{Router, http::StatusCode, routing::get};
+use redlock_quorum::{Drained, Error, Redlock};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, timeout_at};
 
-pub async fn serve(
-    redlock: Redlock,
-    socket: TcpListener,
-    app: axum::Router,
-    stop_jobs: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
+use crate::{bill, send_batch}; // your work, which may take other locks
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub async fn serve(redlock: Redlock, socket: TcpListener, app: Router) -> anyhow::Result<()> {
     let mut sigterm = signal(SignalKind::terminate())?;
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let server = axum::serve(socket, app).with_graceful_shutdown(async {
-        let _ = stopped.await;
-    });
-    let server = tokio::spawn(server.into_future());
-    tokio::select! {
-        _ = sigterm.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-    }
 
-    drop(stop); // closes the listener
-    let deadline = Instant::now() + Duration::from_secs(25);
-    let (requests, jobs) = tokio::join!(timeout_at(deadline, server), stop_jobs);
-    let drained = redlock.drain(deadline - Instant::now()).await;
-    requests.context("requests were still running")???;
+    let client = redlock.clone();
+    let schedule = redlock
+        .periodic_job("lock:billing")?
+        .max_wait(5 * SECOND)
+        .max_hold(15 * SECOND)
+        .run_every(60 * SECOND, async move |tick, _| bill(&client, tick).await)?;
+    let schedule = tokio::spawn(schedule);
+
+    let election = redlock.election("lock:outbox")?;
+    let leader = tokio::spawn(async move {
+        let leading = election.lead(async |leader| {
+            while !leader.is_draining() {
+                send_batch(leader.fence()).await;
+            }
+        });
+        leading.await
+    });
+
+    let client = redlock.clone();
+    let ready = get(async move || match client.is_draining() {
+        true => StatusCode::SERVICE_UNAVAILABLE,
+        false => StatusCode::OK,
+    });
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let server = axum::serve(socket, app.route("/ready", ready));
+    let server = server.with_graceful_shutdown(async { drop(stopped.await) });
+    let server = tokio::spawn(server.into_future());
+
+    sigterm.recv().await;
+    let requests = async {
+        tokio::time::sleep(5 * SECOND).await; // until the load balancer has seen the 503
+        drop(stop); // closes the listener
+        let _ = server.await;
+    };
+    let drained = redlock.drain_after(25 * SECOND, requests).await;
+    schedule.await?; // logs the result of the last run
     ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
-    jobs
+    match leader.await? {
+        // The leader returns `Ok`. A follower stops waiting with `ShutDown`.
+        Ok(()) | Err(Error::ShutDown) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }

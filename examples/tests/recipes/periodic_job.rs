@@ -39,19 +39,19 @@ fn a_blocking_job_takes_blocking_locks_while_a_node_is_down_and_ends_with_the_dr
         .nodes(cluster.urls())
         .node_timeout(Duration::from_secs(3))
         .connect_timeout(Duration::from_secs(4));
-    let jobs = builder.clone().connect_blocking().unwrap();
     let redlock = builder.connect_blocking().unwrap();
     cluster.kill(0).unwrap();
     let (deleted, batches) = mpsc::channel();
-    let client = jobs.clone();
+    let client = redlock.clone();
     let schedule = thread::spawn(move || {
         clean_up_regularly(&client, |batch| {
-            redlock.lock(format!("lock:batch:{batch}"))?.finish()?;
+            client.lock(format!("lock:batch:{batch}"))?.finish()?;
             Ok(deleted.send(batch)?)
         })
     });
     assert_eq!(batches.recv_timeout(PATIENCE), Ok(0));
-    assert_eq!(jobs.drain(PATIENCE), Drained::InTime);
+    let drained = redlock.wait(redlock.drain_after(PATIENCE, async {}));
+    assert_eq!(drained, Drained::InTime);
     schedule.join().unwrap().unwrap();
     assert_eq!(batches.iter().take(2).collect::<Vec<_>>(), [1, 2]);
 }

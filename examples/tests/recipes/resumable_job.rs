@@ -4,12 +4,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
-use redlock_quorum::Redlock;
 use redlock_quorum::testing::InProcessCluster;
+use redlock_quorum::{Drained, Redlock};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::recipes::billing_job::stop_jobs;
 use crate::recipes::resumable_job::{Invoices, schedule_invoices};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -46,7 +45,7 @@ impl Invoices for Database {
 
 struct Replica {
     link: InProcessCluster,
-    jobs: Redlock,
+    redlock: Redlock,
     schedule: JoinHandle<()>,
 }
 
@@ -57,12 +56,12 @@ async fn the_others_finish_the_run(stop: impl AsyncFnOnce(Replica)) {
     let mut replicas = Vec::new();
     for replica in 0..3 {
         let link = cluster.link();
-        let jobs = link.connect().await;
+        let redlock = link.connect().await;
         let written = Arc::clone(&written);
-        let schedule = schedule_invoices(&jobs, Database { replica, written }).unwrap();
+        let schedule = schedule_invoices(&redlock, Database { replica, written }).unwrap();
         replicas.push(Replica {
             link,
-            jobs,
+            redlock,
             schedule,
         });
     }
@@ -85,7 +84,9 @@ async fn the_others_finish_the_run(stop: impl AsyncFnOnce(Replica)) {
 #[tokio::test(start_paused = true)]
 async fn a_run_survives_a_deploy() {
     the_others_finish_the_run(async |replica| {
-        stop_jobs(replica.jobs, replica.schedule).await.unwrap();
+        let drained = replica.redlock.drain_after(SECOND * 25, async {}).await;
+        assert_eq!(drained, Drained::InTime);
+        replica.schedule.await.unwrap();
     })
     .await;
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
 use axum::body::Body;
@@ -17,7 +17,6 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::recipes::billing_job::{schedule_billing, stop_jobs};
 use crate::recipes::detached_work::update_order;
 use crate::recipes::leader_loop::relay_outbox;
 use crate::recipes::server_shutdown::serve;
@@ -28,31 +27,99 @@ use crate::{PATIENCE, connect};
 static SIGNALS: Mutex<()> = Mutex::const_new(());
 const SECOND: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
+/// The run of the periodic job waits while a test holds this lock.
+const FIRST_ACCOUNT: &str = "lock:account:0";
 
-async fn request(server: SocketAddr, order: u32) -> String {
+/// The periodic job of the server recipe. It takes 2 s, and leaves a lock behind as its result.
+pub(crate) async fn bill(redlock: &Redlock, _tick: SystemTime) -> anyhow::Result<()> {
+    for account in 0..20 {
+        let guard = redlock.lock(format!("lock:account:{account}")).await?;
+        sleep(SECOND / 10).await;
+        guard.finish().await?;
+    }
+    let billed = redlock.lock("billed").await?;
+    Ok(billed.leave(GRACE_PERIOD).await?)
+}
+
+/// The leader's work in the server recipe.
+pub(crate) async fn send_batch(_term: i64) {
+    sleep(SECOND).await;
+}
+
+/// The server recipe, running in a task.
+struct Server {
+    redlock: Redlock,
+    address: SocketAddr,
+    task: JoinHandle<anyhow::Result<()>>,
+}
+
+impl Server {
+    /// Returns when the server is ready, and so handles signals.
+    async fn start(redlock: &Redlock, app: Router) -> Self {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let task = tokio::spawn(serve(redlock.clone(), socket, app));
+        assert!(request(address, "ready").await.contains("200 OK"));
+        Self {
+            redlock: redlock.clone(),
+            address,
+            task,
+        }
+    }
+
+    /// Pauses the time, and returns the server's result.
+    async fn exit(self) -> anyhow::Result<()> {
+        tokio::time::pause();
+        let result = timeout(GRACE_PERIOD, self.task).await.unwrap().unwrap();
+        tokio::time::resume();
+        result
+    }
+}
+
+async fn request(server: SocketAddr, path: impl std::fmt::Display) -> String {
     let mut stream = TcpStream::connect(server).await.unwrap();
-    let request = format!("GET /{order} HTTP/1.0\r\n\r\n");
+    let request = format!("GET /{path} HTTP/1.0\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
     response
 }
 
-/// Sends SIGTERM, and waits until the server refuses connections.
-async fn terminate(server: SocketAddr) {
-    kill_process(getpid(), Signal::TERM).unwrap();
-    let closed = timeout(PATIENCE, async {
-        while TcpStream::connect(server).await.is_ok() {
+async fn wait_until(mut is_true: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !is_true().await {
             sleep(POLL_INTERVAL).await;
         }
-    });
-    closed.await.expect("the listener closes");
+    };
+    timeout(PATIENCE, polling).await.unwrap();
+}
+
+/// Sends SIGTERM, and waits until the recipe has received it.
+async fn terminate(redlock: &Redlock) {
+    kill_process(getpid(), Signal::TERM).unwrap();
+    wait_until(async || redlock.is_draining()).await;
+}
+
+async fn is_held(redlock: &Redlock, name: &str) -> bool {
+    matches!(redlock.holder(name).await, Ok(Some(_)))
+}
+
+/// Connects at this second of a minute. After second 30, a schedule begins with the next minute.
+async fn connect_at(cluster: &InProcessCluster, second: u64) -> Redlock {
+    let now = cluster.now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let start = now.next_multiple_of(60) + second;
+    tokio::time::pause();
+    sleep(Duration::from_secs(start - now)).await;
+    let redlock = cluster.connect().await;
+    tokio::time::resume();
+    redlock
 }
 
 /// At the signal, half of 50 requests hold or await a lock, and the others have yet to ask for one.
-/// The bug: the server drained first, so only the holders could succeed.
+/// They all continue only when the listener is closed.
 #[tokio::test]
-async fn no_accepted_request_fails_during_a_shutdown() {
+async fn the_probe_fails_before_the_listener_closes_and_no_accepted_request_fails() {
     let _turn = SIGNALS.lock().await;
     let cluster = LocalCluster::start(3).unwrap();
     let redlock = connect(cluster.urls()).await;
@@ -71,23 +138,21 @@ async fn no_accepted_request_fails_during_a_shutdown() {
         may_proceed.wait_for(|may| *may).await.unwrap();
         guard.finish().await.map_or("lost", |()| "done")
     };
-    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    let app = Router::new().route("/{order}", get(handler));
-    let server = tokio::spawn(serve(redlock.clone(), socket, app, async { Ok(()) }));
+    let server = Server::start(&redlock, Router::new().route("/{order}", get(handler))).await;
     let mut requests = JoinSet::new();
     for order in 0..50 {
-        requests.spawn(request(address, order));
+        requests.spawn(request(server.address, order));
         arrivals.recv().await.unwrap();
     }
 
-    terminate(address).await;
+    terminate(&redlock).await;
+    assert!(request(server.address, "ready").await.contains("503"));
+    wait_until(async || TcpStream::connect(server.address).await.is_err()).await;
     proceed.send(true).unwrap();
     let responses = requests.join_all().await;
     let done = responses.iter().filter(|it| it.ends_with("done"));
     assert_eq!(done.count(), 50);
-    server.await.unwrap().unwrap();
-    assert!(redlock.is_draining());
+    server.task.await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -102,164 +167,87 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
         locked.send(()).unwrap();
         std::future::pending::<()>().await;
     };
-    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    let app = Router::new().route("/7", get(handler));
-    let server = tokio::spawn(serve(redlock, socket, app, async { Ok(()) }));
-    tokio::spawn(request(address, 7));
+    let server = Server::start(&redlock, Router::new().route("/7", get(handler))).await;
+    tokio::spawn(request(server.address, 7));
     locks.recv().await.unwrap();
 
-    terminate(address).await;
-    tokio::time::pause();
-    let grace_period = Duration::from_secs(30);
-    let result = timeout(grace_period, server).await.unwrap().unwrap();
-    assert!(result.is_err());
-    let other = cluster.connect().await;
-    let refused = other.try_lock("lock:order").await.unwrap_err();
-    assert!(refused.is_contended());
+    terminate(&redlock).await;
+    let error = server.exit().await.unwrap_err().to_string();
+    assert!(error.contains("lock:order"), "{error}");
+    assert!(is_held(&cluster.connect().await, "lock:order").await);
 }
 
-/// Sends SIGTERM to a server whose periodic job, and the task of a caller that has hung up, need
-/// these times to finish. Returns the server's result, and how many of the two have finished.
-async fn shut_down_during(job_time: Duration, task_time: Duration) -> (anyhow::Result<()>, usize) {
-    let cluster = InProcessCluster::new();
-    let redlock = cluster.connect().await;
-    let (report, mut events) = mpsc::unbounded_channel();
-    let (proceed, may_proceed) = watch::channel(false);
-    let work = async move |time| {
-        report.send("begin")?;
-        may_proceed.clone().wait_for(|may| *may).await?;
-        sleep(time).await;
-        Ok(report.send("end")?)
-    };
-    let order = work.clone();
-    let order = update_order(&redlock, async move { order(task_time).await });
-    tokio::select! {
-        result = order => panic!("{result:?}"),
-        _ = events.recv() => {}
-    }
-    let jobs = cluster.connect().await;
-    let job = jobs.periodic_job("lock:report").unwrap();
-    let schedule = job.run_every(SECOND, async move |_, _| work(job_time).await);
-    let stop = stop_jobs(jobs, tokio::spawn(schedule.unwrap()));
-    events.recv().await.unwrap();
-    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    let server = tokio::spawn(serve(redlock, socket, Router::new(), stop));
-    request(address, 0).await;
-
-    terminate(address).await;
-    tokio::time::pause();
-    proceed.send(true).unwrap();
-    let grace_period = Duration::from_secs(30);
-    let result = timeout(grace_period, server).await.unwrap().unwrap();
-    tokio::time::resume();
-    (result, events.len())
-}
-
-/// The bug: work outside of a request had only 5 s.
+/// The caller of a request has hung up, and its task continues.
 #[tokio::test]
-async fn periodic_and_detached_work_gets_the_time_that_the_requests_leave() {
+async fn detached_work_gets_the_time_that_the_requests_leave_and_is_named_if_it_is_cut_off() {
     let _turn = SIGNALS.lock().await;
-    let (result, finished) = shut_down_during(SECOND * 15, SECOND * 15).await;
-    result.unwrap();
-    assert_eq!(finished, 2);
-}
-
-/// The bug: the server exited with 0.
-#[tokio::test]
-async fn a_server_that_cuts_work_off_fails_and_names_the_locks() {
-    let _turn = SIGNALS.lock().await;
-    for (job_time, task_time, lock) in [(60, 15, "lock:report"), (15, 60, "lock:order:7")] {
-        let (result, finished) = shut_down_during(SECOND * job_time, SECOND * task_time).await;
-        let error = result.unwrap_err().to_string();
-        assert!(error.contains(lock), "{error}");
-        assert_eq!(finished, 1);
-    }
-}
-
-/// A server with the billing job, and with an event stream that never ends.
-struct BillingServer {
-    redlock: Redlock,
-    jobs: Redlock,
-    address: SocketAddr,
-    task: JoinHandle<anyhow::Result<()>>,
-}
-
-impl BillingServer {
-    /// Starts the server at this second of a minute.
-    async fn start(cluster: &InProcessCluster, second: u64) -> Self {
-        let now = cluster.now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-        let start = now.next_multiple_of(60) + second;
-        tokio::time::pause();
-        sleep(Duration::from_secs(start - now)).await;
+    for (seconds, is_in_time) in [(15, true), (60, false)] {
+        let cluster = InProcessCluster::new();
         let redlock = cluster.connect().await;
-        let jobs = cluster.connect().await;
-        tokio::time::resume();
-        let schedule = schedule_billing(&jobs, redlock.clone()).unwrap();
-        let stop = stop_jobs(jobs.clone(), schedule);
-        let events = async || Body::from_stream(futures::stream::pending::<io::Result<String>>());
-        let app = Router::new().route("/events", get(events));
-        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = socket.local_addr().unwrap();
-        let task = tokio::spawn(serve(redlock.clone(), socket, app, stop));
-        Self {
-            redlock,
-            jobs,
-            address,
-            task,
+        let (report, mut events) = mpsc::unbounded_channel();
+        let (proceed, mut may_proceed) = watch::channel(false);
+        let order = update_order(&redlock, async move {
+            report.send("begin")?;
+            may_proceed.wait_for(|may| *may).await?;
+            sleep(SECOND * seconds).await;
+            Ok(report.send("end")?)
+        });
+        tokio::select! {
+            result = order => panic!("{result:?}"),
+            _ = events.recv() => {}
         }
-    }
+        let server = Server::start(&redlock, Router::new()).await;
 
-    async fn open_stream(&self) -> TcpStream {
-        let mut stream = TcpStream::connect(self.address).await.unwrap();
-        let request = b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n";
-        stream.write_all(request).await.unwrap();
-        stream.read_u8().await.unwrap();
-        stream
+        terminate(&redlock).await;
+        proceed.send(true).unwrap();
+        let error = server.exit().await.err().map(|error| error.to_string());
+        assert_eq!(error.is_none(), is_in_time, "{error:?}");
+        assert!(error.is_none_or(|error| error.contains("lock:order:7")));
+        assert_eq!(events.try_recv().is_ok(), is_in_time);
     }
 }
 
-/// At the signal, the run has its first account ahead of it, and the server has no request.
-/// The bug: one client served the schedule and the job's locks, and refused those during its drain.
+/// The run gets its first account only after the listener has closed.
 #[tokio::test]
 async fn a_job_that_takes_other_locks_finishes_its_run_after_sigterm() {
     let _turn = SIGNALS.lock().await;
     let cluster = InProcessCluster::new();
-    cluster.take("lock:account:0");
-    let server = BillingServer::start(&cluster, 1).await;
-    request(server.address, 0).await;
-    let running = timeout(PATIENCE, async {
-        while server.jobs.holder("lock:billing").await.unwrap().is_none() {
-            sleep(POLL_INTERVAL).await;
-        }
-    });
-    running.await.unwrap();
+    let other = connect_at(&cluster, 1).await;
+    let account = other.lock(FIRST_ACCOUNT).await.unwrap();
+    let server = Server::start(&cluster.connect().await, Router::new()).await;
+    wait_until(async || is_held(&other, "lock:billing").await).await;
 
-    terminate(server.address).await;
-    tokio::time::pause();
-    cluster.remove("lock:account:0");
-    server.task.await.unwrap().unwrap();
-    assert_eq!(server.redlock.stats().attempts.won, 20, "billed accounts");
+    terminate(&server.redlock).await;
+    tokio::spawn(async move {
+        sleep(SECOND * 8).await;
+        drop(account);
+    });
+    server.exit().await.unwrap();
+    assert!(is_held(&other, "billed").await);
+    assert!(!is_held(&other, "lock:outbox").await);
 }
 
 /// The stream keeps the server from draining for 25 s, and a tick comes 24 s after its start.
-/// The bug: the server claimed that tick, and cancelled the run at its deadline.
 #[tokio::test]
 async fn a_server_with_an_open_stream_leaves_the_ticks_after_sigterm_to_other_replicas() {
     let _turn = SIGNALS.lock().await;
     let cluster = InProcessCluster::new();
-    let server = BillingServer::start(&cluster, 36).await;
-    let _stream = server.open_stream().await;
+    let redlock = connect_at(&cluster, 36).await;
+    let events = async || Body::from_stream(futures::stream::pending::<io::Result<String>>());
+    let server = Server::start(&redlock, Router::new().route("/events", get(events))).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    let request = b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    stream.write_all(request).await.unwrap();
+    stream.read_u8().await.unwrap();
 
-    terminate(server.address).await;
-    tokio::time::pause();
-    let error = server.task.await.unwrap().unwrap_err();
-    assert_eq!(error.to_string(), "requests were still running");
+    terminate(&redlock).await;
+    let error = server.exit().await.unwrap_err().to_string();
+    assert!(error.starts_with("work was cut off"), "{error}");
     let other = cluster.connect().await;
-    schedule_billing(&cluster.connect().await, other.clone()).unwrap();
-    sleep(Duration::from_secs(10)).await;
-    assert_eq!(other.stats().attempts.won, 20, "billed accounts");
+    let _successor = Server::start(&other, Router::new()).await;
+    tokio::time::pause();
+    sleep(SECOND * 10).await;
+    assert!(is_held(&other, "billed").await);
 }
 
 #[tokio::test]
@@ -269,16 +257,11 @@ async fn sigterm_stops_leader_and_follower_cleanly_and_frees_the_lock() {
     let mut tasks = JoinSet::new();
     for _ in 0..2 {
         let redlock = connect(cluster.urls()).await;
-        tasks.spawn(drain_on_sigterm(redlock.clone(), async { Ok(()) }));
+        tasks.spawn(drain_on_sigterm(redlock.clone()));
         tasks.spawn(async move { relay_outbox(&redlock).await });
     }
     let observer = connect(cluster.urls()).await;
-    let elected = timeout(PATIENCE, async {
-        while !matches!(observer.holder("lock:outbox").await, Ok(Some(_))) {
-            sleep(POLL_INTERVAL).await;
-        }
-    });
-    elected.await.unwrap();
+    wait_until(async || is_held(&observer, "lock:outbox").await).await;
 
     kill_process(getpid(), Signal::TERM).unwrap();
     for result in timeout(PATIENCE, tasks.join_all()).await.unwrap() {
@@ -287,89 +270,51 @@ async fn sigterm_stops_leader_and_follower_cleanly_and_frees_the_lock() {
     assert_eq!(observer.holder("lock:outbox").await.unwrap(), None);
 }
 
-/// Sends SIGTERM, and waits until the client of the schedules drains.
-async fn terminate_worker(jobs: &Redlock) {
-    kill_process(getpid(), Signal::TERM).unwrap();
-    let draining = timeout(PATIENCE, async {
-        while !jobs.is_draining() {
-            sleep(POLL_INTERVAL).await;
-        }
-    });
-    draining.await.unwrap();
-}
-
-/// Sends SIGTERM to a worker whose billing job waits 8 s for its first account, and whose own work
-/// needs `work_time`. Returns the worker's result, and the number of billed accounts.
-async fn stop_worker_during(work_time: Duration) -> (anyhow::Result<()>, u64) {
+/// Sends SIGTERM to a worker whose periodic job waits `job_wait` for its first account, and whose own
+/// work needs `work_time`. Returns the worker's result, and whether the job has finished.
+async fn stop_worker_during(job_wait: Duration, work_time: Duration) -> (anyhow::Result<()>, bool) {
     let cluster = InProcessCluster::new();
+    let other = connect_at(&cluster, 1).await;
     let redlock = cluster.connect().await;
-    let jobs = cluster.connect().await;
-    let other = cluster.connect().await;
-    let account = other.lock("lock:account:0").await.unwrap();
+    let account = other.lock(FIRST_ACCOUNT).await.unwrap();
     let work = redlock.lock("lock:work").await.unwrap();
-    let stop = stop_jobs(
-        jobs.clone(),
-        schedule_billing(&jobs, redlock.clone()).unwrap(),
-    );
-    let worker = tokio::spawn(drain_on_sigterm(redlock.clone(), stop));
-    tokio::time::pause();
-    while jobs.holder("lock:billing").await.unwrap().is_none() {
-        sleep(SECOND / 10).await;
-    }
-    tokio::time::resume();
+    let worker = tokio::spawn(drain_on_sigterm(redlock.clone()));
+    let client = redlock.clone();
+    let job = redlock.periodic_job("lock:billing").unwrap();
+    let schedule = job.run_every(SECOND * 60, async move |tick, _| bill(&client, tick).await);
+    tokio::spawn(schedule.unwrap());
+    wait_until(async || is_held(&other, "lock:billing").await).await;
 
-    terminate_worker(&jobs).await;
+    terminate(&redlock).await;
     tokio::time::pause();
-    for (guard, time) in [(account, SECOND * 8), (work, work_time)] {
+    for (guard, time) in [(account, job_wait), (work, work_time)] {
         tokio::spawn(async move {
             sleep(time).await;
             drop(guard);
         });
     }
-    let grace_period = Duration::from_secs(30);
-    let result = timeout(grace_period, worker).await.unwrap().unwrap();
+    let result = timeout(GRACE_PERIOD, worker).await.unwrap().unwrap();
+    let is_billed = is_held(&other, "billed").await;
     tokio::time::resume();
-    (result, redlock.stats().attempts.won - 1)
+    (result, is_billed)
 }
 
 #[tokio::test]
 async fn a_worker_finishes_its_periodic_job_and_its_work_after_sigterm() {
     let _turn = SIGNALS.lock().await;
-    let (result, billed) = stop_worker_during(SECOND * 20).await;
+    let (result, is_billed) = stop_worker_during(SECOND * 8, SECOND * 20).await;
     result.unwrap();
-    assert_eq!(billed, 20);
+    assert!(is_billed);
 }
 
-/// With a timeout of its own for each drain, the worker would need 35 s.
+/// With a timeout of its own for each step, the worker would need 35 s in the first case.
 #[tokio::test]
-async fn both_drains_of_a_worker_end_within_the_grace_period() {
+async fn a_worker_ends_within_the_grace_period_and_names_the_work_that_it_cuts_off() {
     let _turn = SIGNALS.lock().await;
-    let (result, billed) = stop_worker_during(SECOND * 60).await;
-    let error = result.unwrap_err().to_string();
-    assert!(error.contains("lock:work"), "{error}");
-    assert_eq!(billed, 20);
-}
-
-/// A run that uses up the deadline also cuts off the worker's own work.
-#[tokio::test]
-async fn a_worker_reports_a_cancelled_run_as_the_cause() {
-    let _turn = SIGNALS.lock().await;
-    let cluster = InProcessCluster::new();
-    let redlock = cluster.connect().await;
-    let jobs = cluster.connect().await;
-    let _work = redlock.lock("lock:work").await.unwrap();
-    let (report, mut events) = mpsc::unbounded_channel();
-    let job = jobs.periodic_job("lock:report").unwrap();
-    let schedule = job.run_every(SECOND, async move |_, _| {
-        report.send("begin")?;
-        std::future::pending::<anyhow::Result<()>>().await
-    });
-    let stop = stop_jobs(jobs.clone(), tokio::spawn(schedule.unwrap()));
-    let worker = tokio::spawn(drain_on_sigterm(redlock, stop));
-    events.recv().await.unwrap();
-
-    terminate_worker(&jobs).await;
-    tokio::time::pause();
-    let error = worker.await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("lock:report"), "{error}");
+    for (job_wait, work_time, lock) in [(8, 60, "lock:work"), (60, 20, "lock:billing")] {
+        let (result, is_billed) = stop_worker_during(SECOND * job_wait, SECOND * work_time).await;
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains(lock), "{error}");
+        assert_eq!(is_billed, lock == "lock:work");
+    }
 }
