@@ -45,6 +45,17 @@ impl<E> RunError<E> {
         matches!(self, Self::NotAcquired(error) if error.is_timeout())
     }
 
+    /// The name of the lock that was not acquired or was lost; see [`LockError::resource`]. `None`
+    /// for an error of the body.
+    #[must_use]
+    pub fn resource(&self) -> Option<&str> {
+        match self {
+            Self::NotAcquired(error) => error.resource(),
+            Self::Lost(loss) => Some(loss.resource()),
+            Self::Body { .. } => None,
+        }
+    }
+
     /// Whether the lock was lost while the body ran.
     #[must_use]
     pub fn is_lost(&self) -> bool {
