@@ -9,8 +9,9 @@ use tokio::time::sleep;
 use super::fleet_scenarios::{Fleet, NODES};
 use super::locks::LockKind;
 use super::open_load::{Call, SECOND, Service, count_lost};
-use crate::TickOutcome;
 use crate::error::ExtendError;
+use crate::protocol::RECONNECT_BACKOFF_MAX;
+use crate::{RedlockBuilder, TickOutcome};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// Longer than any scenario.
@@ -144,35 +145,60 @@ async fn leaving_a_short_ttl_on_slow_nodes_keeps_the_connections() {
     }
 }
 
-/// The rule of docs/configuration.md: a TTL of `1.5 * (outage + 3 s)` survives the outage. For one
-/// of the holders, the outage begins just before a renewal.
+/// The outage is the one that the tool prints. For one of the holders, it begins just before a renewal.
 #[tokio::test(start_paused = true)]
-async fn holders_survive_the_outage_for_which_their_ttl_was_chosen() {
-    for outage in [1, 3, 6, 10].map(|seconds| SECOND * seconds) {
-        for offset in 0..4 {
-            let ttl = (outage + SECOND * 3) * 3 / 2;
-            let service = Service::start_with(1, Fleet::builder().ttl(ttl)).await;
-            let mut held = Call::new(LockKind::Mutex);
-            held.options.ttl = ttl;
-            let holders = service.start_holders(held).await;
-            sleep(ttl / 3 + MILLISECOND * 650 * offset).await;
-            let set_open = |is_open| {
-                for node in 0..NODES {
-                    let route = service.fleet.network.route((0, node));
-                    route.modify(|route| route.is_open = [is_open; 2]);
-                }
-            };
-            // TCP retransmits so late that the old connections may be of no use afterwards.
-            for node in 0..NODES {
-                service.clients[0].sockets.stall_connections(node, FOR_EVER);
-            }
-            set_open(false);
-            sleep(outage).await;
-            set_open(true);
-            sleep(ttl).await;
-            assert_eq!(count_lost(&holders), 0, "{outage:?}, offset {offset}");
+async fn holders_survive_the_outage_that_follows_from_their_settings() {
+    let usual = Fleet::builder;
+    for builder in [
+        usual(),
+        usual().ttl(SECOND * 5),
+        usual().ttl(SECOND * 20),
+        usual().ttl(SECOND * 30).max_ttl(SECOND * 30),
+        usual().clock_drift_factor(0.09),
+        usual().node_timeout(SECOND),
+        usual().ttl(SECOND * 15).connect_timeout(SECOND * 3),
+    ] {
+        let settings = builder.clone().settings().unwrap();
+        let outage = settings.survivable_outage();
+        assert!(!outage.is_zero());
+        // A simulated connection attempt succeeds as soon as its route opens. A real one has lost
+        // its packets, and can time out.
+        let cut = outage + settings.values.connect_timeout;
+        for offset in (0..4).map(|step| MILLISECOND * 650 * step) {
+            let lost = count_lost_in_cut(builder.clone(), offset, cut).await;
+            assert_eq!(lost, 0, "{outage:?}, offset {offset:?}");
         }
+        // The formula leaves little unused.
+        let too_long = cut + RECONNECT_BACKOFF_MAX + settings.node_timeout() * 2 + SECOND;
+        let lost = count_lost_in_cut(builder, Duration::ZERO, too_long).await;
+        assert!(lost > 0, "{outage:?}");
     }
+}
+
+/// Cuts a client off from all nodes, `offset` after its first renewals. Returns the number of its
+/// holders that lose their lock.
+async fn count_lost_in_cut(builder: RedlockBuilder, offset: Duration, lasts: Duration) -> usize {
+    let ttl = builder.clone().settings().unwrap().ttl();
+    let service = Service::start_with(1, builder).await;
+    let mut held = Call::new(LockKind::Mutex);
+    held.options.ttl = ttl;
+    let holders = service.start_holders(held).await;
+    sleep(ttl / 3 + offset).await;
+    let set_open = |is_open| {
+        for node in 0..NODES {
+            let route = service.fleet.network.route((0, node));
+            route.modify(|route| route.is_open = [is_open; 2]);
+        }
+    };
+    // TCP retransmits so late that the old connections may be of no use afterwards.
+    for node in 0..NODES {
+        service.clients[0].sockets.stall_connections(node, FOR_EVER);
+    }
+    set_open(false);
+    sleep(lasts).await;
+    set_open(true);
+    sleep(ttl).await;
+    count_lost(&holders)
 }
 
 /// The connection to a hung node stays open for a third of the TTL, but after four node timeouts

@@ -7,34 +7,36 @@ use redlock_quorum::Settings;
 
 use super::delays::{Delays, OUTAGE_MAX, length, time_without_quorum};
 use super::rules::{self, STALL_MAX};
+use super::timings::Timings;
 
 /// The delays of all nodes, and the range within which they may raise `node_timeout`.
 pub(super) struct Stalls<'a> {
     nodes: &'a [Delays],
-    least: Duration,
+    timings: Timings,
     most: Duration,
 }
 
 impl<'a> Stalls<'a> {
-    /// `node_timeout` and `ttl` are the values that would be recommended without stalls.
-    pub(super) fn new(nodes: &'a [Delays], node_timeout: Duration, ttl: Duration) -> Self {
+    /// `timings` has the values that would be recommended without stalls.
+    pub(super) fn new(nodes: &'a [Delays], timings: Timings) -> Self {
         Self {
             nodes,
-            least: node_timeout,
-            most: rules::stall_limit(ttl).max(node_timeout),
+            timings,
+            most: rules::stall_limit(timings).max(timings.node_timeout),
         }
     }
 
     /// Returns the recommended `node_timeout`. A disk raises it even if its
     /// [wait](Delays::disk_wait) is out of range, because most votes meet only one slow sync.
     pub(super) fn node_timeout(&self) -> Duration {
+        let least = self.timings.node_timeout;
         let in_range = self
             .nodes
             .iter()
             .filter(|node| node.recurring_stall() <= self.most);
         let needed = in_range
-            .map(|node| rules::cover_stall(self.least, node.recurring_stall(), node.slow_vote()));
-        needed.max().unwrap_or(self.least).min(self.most)
+            .map(|node| rules::cover_stall(least, node.recurring_stall(), node.slow_vote()));
+        needed.max().unwrap_or(least).min(self.most)
     }
 
     /// Returns the longest recurring delay that the recommended `node_timeout` covers.
@@ -78,7 +80,7 @@ impl<'a> Stalls<'a> {
             return None;
         }
         if longest <= STALL_MAX {
-            let ttl = rules::ttl_for_stall(longest);
+            let ttl = rules::ttl_for_stall(self.timings, longest);
             return Some(format!(
                 "the ttl is too short for a timeout that covers {}, so raise {} to {}, and run \
                  `redlock tune` again",

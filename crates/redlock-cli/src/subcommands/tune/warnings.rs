@@ -4,24 +4,25 @@
 use std::time::Duration;
 
 use redlock_console::output::setting;
-use redlock_console::settings::{duration_setting, value_of};
+use redlock_console::settings::value_of;
 use redlock_quorum::Settings;
 
 use super::rules::{self, Verdict};
+use super::timings::Timings;
 
 /// Returns a warning for each setting that would be wrong even with perfect clocks and no latency.
 pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     let ttl = settings.ttl();
-    let node_timeout = settings.node_timeout();
-    let shortest = rules::shortest_ttl(node_timeout, Duration::ZERO);
-    if let Verdict::Unsafe(proposal) = rules::judge_ttl(ttl, shortest) {
+    let timings = Timings::of(settings);
+    if let Verdict::Unsafe(proposal) = rules::judge_ttl(timings, Duration::ZERO) {
         warnings.push(format!(
-            "ttl: a lease of {} leaves little time to repeat a renewal with node_timeout = {}, so \
-             a short pause or network outage can end it; raise {} to {}, or lower node_timeout \
-             (see docs/configuration.md, \"Choose the TTL\")",
+            "ttl: a lease of {} leaves too little time to reconnect with node_timeout = {} and \
+             connect_timeout = {}, so a short network outage can end it; raise {} to {}, or lower \
+             these timeouts (see docs/configuration.md, \"Choose the TTL\")",
             setting(ttl),
-            setting(node_timeout),
+            setting(timings.node_timeout),
+            setting(timings.connect_timeout),
             rules::ttl_settings_to_raise(proposal, settings.max_ttl()),
             setting(proposal),
         ));
@@ -33,7 +34,7 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
              correcting, so two clients can hold the same lock; use {proposal}"
         ));
     }
-    let floor = duration_setting(settings, "clock_drift_floor");
+    let floor = timings.drift_floor;
     if let Verdict::Unsafe(proposal) = rules::judge_clock_drift_floor(floor, ttl) {
         warnings.push(format!(
             "clock_drift_floor: {} does not cover the millisecond resolution of Redis, so two \

@@ -1,0 +1,50 @@
+//! The longest pause or network outage that a holder survives. `docs/configuration.md` states the
+//! formula, and the tool prints its result.
+
+use std::time::Duration;
+
+use super::drift::Drift;
+use super::renewal::{RETRY_INTERVAL_MAX, renewal_period};
+use super::silence::SilenceTimeouts;
+use crate::types::Ttl;
+
+/// The maximum backoff while no server responds at a node's address. A node that comes back is used
+/// again within about this time.
+pub const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// A handshake and a renewal take about seven round trips, and a node timeout should cover four.
+const NODE_TIMEOUTS_TO_RENEW: u32 = 2;
+/// The result is rounded down to this step, because it is no more exact.
+const STEP: Duration = Duration::from_millis(100);
+
+/// The settings that decide whether a lease is renewed in time after an outage.
+#[derive(Clone, Copy, Debug)]
+pub struct HolderTimings {
+    pub ttl: Ttl,
+    pub drift: Drift,
+    pub node_timeout: Duration,
+    pub connect_timeout: Duration,
+}
+
+impl HolderTimings {
+    /// Returns the longest outage after which a lease is renewed in time; zero if any outage can end
+    /// the lease.
+    ///
+    /// In the worst case, the outage begins just before a renewal, and leaves the connections dead.
+    /// It ends just after a connection attempt has begun, which then times out.
+    pub fn survivable_outage(self) -> Duration {
+        let ttl = self.ttl;
+        let at_renewal = self.drift.validity(ttl).saturating_sub(renewal_period(ttl));
+        let renewing = self.node_timeout * NODE_TIMEOUTS_TO_RENEW + RETRY_INTERVAL_MAX;
+        let until_connected = at_renewal.saturating_sub(renewing);
+        // However short the outage is, a dead connection is replaced only once it has stalled.
+        if until_connected < SilenceTimeouts::new(self.node_timeout, ttl).stalled {
+            return Duration::ZERO;
+        }
+        let reconnecting = self.connect_timeout.saturating_add(RECONNECT_BACKOFF_MAX);
+        let outage = until_connected.saturating_sub(reconnecting);
+        STEP * (outage.as_millis() / STEP.as_millis()) as u32
+    }
+}
+
+#[cfg(test)]
+mod tests;
