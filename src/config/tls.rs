@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, Error as TlsError, RootCertStore};
@@ -174,7 +174,8 @@ impl TlsFiles {
     ///
     /// # Errors
     ///
-    /// [`SettingsError::File`] when a file cannot be read or has the wrong content.
+    /// [`SettingsError::File`] when a file cannot be read or has the wrong content, and
+    /// [`SettingsError::NoCryptoProvider`].
     pub(crate) fn load_config(&self) -> Result<Arc<ClientConfig>, SettingsError> {
         let mut contents = FileContents::default();
         for (content, file) in contents.iter_mut().zip(&self.files) {
@@ -202,7 +203,8 @@ impl TlsFiles {
                 .clone()
                 .unwrap_or_else(|| Arc::new(RootCertStore::empty())),
         };
-        let builder = ClientConfig::builder_with_provider(crypto_provider())
+        let provider = crypto_provider().ok_or(SettingsError::NoCryptoProvider)?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| SettingsError::Malformed {
                 setting: "nodes",
@@ -210,7 +212,7 @@ impl TlsFiles {
                 expected: "TLS 1.2 or 1.3",
             })?;
         let builder = if self.skips_verification {
-            let verifier = AnyCertificate::new(&crypto_provider());
+            let verifier = AnyCertificate::new(&provider);
             builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(verifier))
@@ -253,14 +255,19 @@ fn skips_verification(own: &TlsOptions, common: &TlsOptions) -> Result<bool, Set
     Ok(true)
 }
 
-/// Returns the process-wide crypto provider if the program has installed one, or else ring, which
-/// needs only a C compiler to build.
+/// Returns the process-wide crypto provider if the program has installed one. The feature `tls` falls
+/// back to ring, which needs only a C compiler to build.
 #[allow(
     deprecated,
     reason = "programs that need post-quantum algorithms install a provider that has them"
 )]
-fn crypto_provider() -> Arc<CryptoProvider> {
-    CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
+fn crypto_provider() -> Option<Arc<CryptoProvider>> {
+    CryptoProvider::get_default().cloned().or_else(|| {
+        cfg_select! {
+            feature = "tls" => Some(Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())),
+            _ => None,
+        }
+    })
 }
 
 /// Builds the error for a client certificate and key that rustls rejected.
@@ -365,5 +372,5 @@ fn parse_private_key(
     })
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "tls"))]
 mod tests;

@@ -120,6 +120,14 @@ pub enum SettingsError {
         /// The feature of the crate.
         feature: &'static str,
     },
+    /// A node needs TLS, but the program has only the feature `tls-no-provider`, and has not installed
+    /// a crypto provider of rustls.
+    #[error(
+        "TLS needs a crypto provider; first call \
+         `rustls::crypto::aws_lc_rs::default_provider().install_default()`, or enable the feature \
+         `tls` of redlock-quorum, which brings ring"
+    )]
+    NoCryptoProvider,
     /// The file is not TOML.
     #[error("not TOML: {problem}")]
     Syntax {
@@ -195,7 +203,10 @@ impl SettingsError {
             | Self::Variable { setting, .. } => setting,
             Self::Unknown { name, .. } => name,
             Self::Resource { .. } => "resource",
-            Self::At { .. } | Self::Syntax { .. } | Self::Runtime { .. } => "",
+            Self::At { .. }
+            | Self::NoCryptoProvider
+            | Self::Syntax { .. }
+            | Self::Runtime { .. } => "",
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::Semaphore;
 
-#[cfg(any(feature = "config", feature = "tls"))]
+#[cfg(any(feature = "config", feature = "tls-no-provider"))]
 use super::file_reload::FileReloader;
 use super::watchdog_thread;
 use crate::config::{self, Address, Credentials, Location, NodeUrl, Password};
@@ -179,13 +179,13 @@ async fn call_provider(
 }
 
 #[cfg_attr(
-    not(feature = "tls"),
+    not(feature = "tls-no-provider"),
     expect(unused_variables, reason = "files are those of TLS")
 )]
 fn build_transport(transport: &config::Transport, limit: Duration) -> node::Transport {
     match transport {
         config::Transport::Plain => node::Transport::Plain,
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         config::Transport::Tls(config::TlsClient { files, server_name }) => {
             let files = Arc::clone(files);
             let config: AsyncSupplier<_> = match files.first_file() {

@@ -50,11 +50,11 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
 #[test]
 fn the_process_default_crypto_provider_is_used_if_one_is_installed() {
     // All tests of this process then share it.
-    CryptoProvider::clone(&crypto_provider())
+    CryptoProvider::clone(&crypto_provider().unwrap())
         .install_default()
         .unwrap();
     assert!(Arc::ptr_eq(
-        &crypto_provider(),
+        &crypto_provider().unwrap(),
         CryptoProvider::get_default().unwrap()
     ));
 }

@@ -84,14 +84,14 @@ pub(crate) fn from_socket_error(error: &io::Error) -> NodeFailure {
 }
 
 /// Translates a TLS error; `None` for any other error.
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 pub(crate) fn from_tls_error(error: &io::Error) -> Option<NodeFailure> {
     let (cause, text) = super::tls_failure::cause_and_detail(error)?;
     let detail = sanitize_detail(text);
     Some(NodeFailure::Tls { cause, detail })
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "tls-no-provider"))]
 pub(crate) fn from_tls_error(_: &io::Error) -> Option<NodeFailure> {
     None
 }

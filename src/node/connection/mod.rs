@@ -11,7 +11,7 @@ mod pending_calls;
 mod request;
 mod stall;
 mod stream;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tls_failure;
 
 pub(super) use decode::{

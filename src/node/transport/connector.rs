@@ -17,7 +17,7 @@ pub(crate) enum Accepted {
     Open(OpenedStream),
     /// The TLS handshake is still to be done. It has no timeout of its own.
     #[cfg_attr(
-        not(any(test, feature = "tls")),
+        not(any(test, feature = "tls-no-provider")),
         expect(dead_code, reason = "needs TLS")
     )]
     Tls(BoxFuture<'static, Result<OpenedStream, NodeFailure>>),

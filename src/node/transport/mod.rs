@@ -14,7 +14,7 @@ mod named_peer;
 mod sentinel;
 mod sentinel_roster;
 mod tcp;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tls;
 #[cfg(unix)]
 mod unix_socket;
@@ -32,7 +32,7 @@ pub(crate) use master_discovery::{MasterDiscovery, Server};
 pub(crate) use named_peer::NamedPeer;
 pub(crate) use sentinel::Sentinels;
 pub(crate) use tcp::{Tcp, Transport};
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 pub(crate) use tls::TlsClient;
 #[cfg(unix)]
 pub(crate) use unix_socket::UnixSocket;

@@ -31,7 +31,7 @@ pub(crate) struct Tcp {
 #[derive(Clone)]
 pub(crate) enum Transport {
     Plain,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     Tls(super::tls::TlsClient),
 }
 
@@ -39,7 +39,7 @@ impl Transport {
     /// Returns a copy of this transport that expects `name` in the server's certificate. A
     /// configured server name takes precedence.
     pub(super) fn with_server_name(&self, name: Option<&str>) -> Self {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Self::Tls(tls) = self
             && tls.server_name.is_none()
         {
@@ -49,7 +49,7 @@ impl Transport {
                 ..tls.clone()
             });
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "tls-no-provider"))]
         let _ = name;
         self.clone()
     }
@@ -66,7 +66,7 @@ impl Connector for Tcp {
                         ..stream.into()
                     }))
                 }
-                #[cfg(feature = "tls")]
+                #[cfg(feature = "tls-no-provider")]
                 Transport::Tls(tls) => {
                     let config = (tls.config)().await?;
                     let (stream, peer) = self.open().await?;
