@@ -1,11 +1,15 @@
 //! Asynchronous handling of Unix signals.
 
 use std::future::{pending, poll_fn};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use nix::sys::signal::{self, SigSet};
 use rustix::process::Signal;
+use signal_hook::consts::SIGINT;
+use signal_hook::flag::register_conditional_default;
+use signal_hook::low_level::emulate_default_handler;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::task::yield_now;
 
@@ -103,6 +107,31 @@ impl Signals {
             if signal != Signal::WINCH {
                 return signal;
             }
+        }
+    }
+}
+
+/// Awaits `work`. At Ctrl-C, drops it, so that it can restore the terminal, and then lets the signal
+/// end the process. After an exit with code 130 instead, a shell would continue its script.
+pub async fn drop_at_interrupt<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
+    // No default action ends PID 1, whose work is dropped at a signal anyway.
+    if std::process::id() == 1 || ignored_signals() & signal_mask_bit(Signal::INT) != 0 {
+        return Ok(work.await);
+    }
+    // A handler cannot be removed, so it has to act like the default once the work is over.
+    let is_over = Arc::new(AtomicBool::new(false));
+    register_conditional_default(SIGINT, Arc::clone(&is_over))
+        .map_err(Failure::refused("listen for signals"))?;
+    let mut signals = Signals::install_handlers(&[Signal::INT])?;
+    tokio::select! {
+        biased;
+        _ = signals.next() => {
+            emulate_default_handler(SIGINT).map_err(Failure::refused("raise SIGINT"))?;
+            pending().await
+        }
+        output = work => {
+            is_over.store(true, Ordering::SeqCst);
+            Ok(output)
         }
     }
 }
