@@ -15,8 +15,8 @@ use crate::chaos::service::locks::group_of;
 /// The shortest deadlock. A timeout ends a deadlock, so this is below the `max_wait` of the
 /// scenario `service`.
 const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
-/// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's holds
-/// in the same mode. The median would not do, because most holds of such a service may be deadlocked.
+/// A hold in a deadlock lasts this many times longer than the briefest quarter of its lock's
+/// comparable holds. The median would not do, because most holds of such a service may be deadlocked.
 ///
 /// The nodes do not show which task of an instance waits. Without this factor, slow workers that
 /// each take one lock would look like a deadlock whenever two instances have one lock each.
