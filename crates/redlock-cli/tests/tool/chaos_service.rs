@@ -391,7 +391,7 @@ fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
         "nodes = [\"rediss://127.0.0.1:1\", \"rediss://127.0.0.1:2\", \"rediss://127.0.0.1:3\"]\n\
          username = \"locks\"\npassword_file = \"absent\"\ntls_ca_file = \"absent.pem\"\nttl = \"8s\"\n",
     );
-    let service = "sh -c 'env | grep ^REDLOCK_ | sort >seen; exec redlock run lock:x -- sh job.sh'";
+    let service = "sh -c 'env | grep ^REDLOCK_ | sort >seen; exec redlock run --config real.toml lock:x -- sh job.sh'";
     scene.write("job.sh", "touch holds; exec sleep 600");
     let options = "--json --scenario mine.toml --report . --set clock_drift_factor=0.05";
     let line = format!(
@@ -400,7 +400,8 @@ fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
     );
     let ended = scene.shell(&line).finish();
     reports(&ended, 0, &json!({ "check": { "passed": true } }));
-    let seen = "REDLOCK_CLOCK_DRIFT_FACTOR=0.05\nREDLOCK_CONNECT_TIMEOUT=4s\nREDLOCK_INSTANCE=0\n\
+    let seen = "REDLOCK_CHAOS_URLS=redis://127.0.0.1:…\n\
+                REDLOCK_CLOCK_DRIFT_FACTOR=0.05\nREDLOCK_CONNECT_TIMEOUT=4s\nREDLOCK_INSTANCE=0\n\
                 REDLOCK_MAX_TTL=9s\nREDLOCK_NODES=redis://127.0.0.1:…,…,…\n\
                 REDLOCK_NODE_TIMEOUT=3s\nREDLOCK_TTL=8s\n";
     assert_like(&scene.read("seen"), seen);

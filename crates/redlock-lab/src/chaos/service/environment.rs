@@ -3,6 +3,8 @@
 use redlock_quorum::{Setting, SettingOrigin, Settings};
 use tokio::process::Command;
 
+use crate::chaos::target_nodes::NodeSource;
+
 /// The value that [`Settings::effective`] shows in place of a password.
 const MASKED: &str = "***";
 
@@ -11,6 +13,8 @@ const MASKED: &str = "***";
 pub(crate) struct Environment {
     removed: Vec<String>,
     added: Vec<(String, String)>,
+    /// Whether the run has started the nodes, which then have neither a login nor TLS.
+    are_nodes_ours: bool,
 }
 
 impl Environment {
@@ -18,7 +22,7 @@ impl Environment {
     ///
     /// All other settings are removed, and so is `REDLOCK_CONFIG`, because they may lead to the
     /// nodes of a real service. A password cannot be read from `settings`, so it is only inherited.
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &Settings, nodes: &NodeSource) -> Self {
         let mut removed: Vec<String> = Setting::all().map(Setting::variable).collect();
         removed.push("REDLOCK_CONFIG".to_owned());
         let mut added = Vec::new();
@@ -33,7 +37,11 @@ impl Environment {
         if !settings.has_plain_prefix() {
             added.retain(|(variable, _)| variable != "REDLOCK_KEY_PREFIX");
         }
-        Self { removed, added }
+        Self {
+            removed,
+            added,
+            are_nodes_ours: nodes.is_ours(),
+        }
     }
 
     /// Returns the name of a password setting that commands do not get, because it does not come
@@ -54,7 +62,13 @@ impl Environment {
 
     /// Returns a copy that leads to the nodes at these URLs.
     pub(crate) fn with_nodes(&self, urls: &[String]) -> Self {
-        self.with("REDLOCK_NODES", urls.join(","))
+        let urls = urls.join(",");
+        let copy = self.with("REDLOCK_NODES", &urls);
+        if !self.are_nodes_ours {
+            return copy;
+        }
+        // The library then ignores the login and the TLS settings of the service's own file.
+        copy.with("REDLOCK_CHAOS_URLS", urls)
     }
 
     /// Restores the defaults of the settings with the selected names.
@@ -84,7 +98,7 @@ mod tests {
             let builder = Redlock::builder().nodes(["redis://127.0.0.1:1"]);
             let settings = builder.key_prefix(prefix).settings().unwrap();
             let variable = ("REDLOCK_KEY_PREFIX".to_owned(), prefix.to_owned());
-            let environment = Environment::of(&settings);
+            let environment = Environment::of(&settings, &NodeSource::Local);
             assert_eq!(environment.added.contains(&variable), is_passed, "{prefix}");
         }
     }
