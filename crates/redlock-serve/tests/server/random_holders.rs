@@ -73,6 +73,7 @@ fn check_outages(site: &Site, seed: u64) {
         histories.any(|history| history.extensions > 0),
         "no extension was confirmed"
     );
+    check_no_key_is_left(site, &locks);
     let mut client = site.client(0);
     for lock in locks.iter().filter(|lock| !lock.may_be_misguessed()) {
         wait_until(&format!("{lock:?} is free"), || {
@@ -81,26 +82,27 @@ fn check_outages(site: &Site, seed: u64) {
     }
 }
 
-/// One node crashes, and then another restarts empty. A lock that has ended during the quarantine
-/// must leave no key. Only a unique value tells such a key from an earlier lock's.
+/// One node crashes, and then another restarts empty. Locks also end during the quarantine.
 fn check_empty_restart(site: &Site, seed: u64) {
     let count = site.cluster().len();
     let locks = contend(site, seed, |random, locks| {
         let first = random.random_range(0..count);
         crash(site, first, random, locks);
-        for lock in locks {
-            lock.history.lock().unwrap().ended_value = None;
-        }
         site.restart_empty((first + 1) % count);
         pause(random, 2000..4000);
     });
+    check_no_key_is_left(site, &locks);
+}
+
+/// Checks that no node keeps the key of a hold that has ended. Only a unique value tells such a key
+/// from that of a hold whose client has given up.
+fn check_no_key_is_left(site: &Site, locks: &[Arc<Lock>]) {
     for lock in locks.iter().filter(|lock| lock.values == Values::Unique) {
-        let Some(value) = lock.history.lock().unwrap().ended_value.clone() else {
-            continue;
-        };
+        let ended = lock.history.lock().unwrap().ended_values.clone();
+        let read = format!("GET {}", lock.name);
         wait_until(&format!("{lock:?} has left no key"), || {
-            let mut keys = (0..count).map(|node| site.run(node, &format!("GET {}", lock.name)));
-            !keys.any(|key| key.starts_with(&value))
+            let mut keys = (0..site.cluster().len()).map(|node| site.run(node, &read));
+            !keys.any(|key| ended.iter().any(|value| key.starts_with(value)))
         });
     }
 }
@@ -208,8 +210,8 @@ struct History {
     extensions: usize,
     /// The confirmed extensions that no quorum shows for one token.
     false_extensions: usize,
-    /// The value of the last hold whose end has begun, unless its client has given up.
-    ended_value: Option<String>,
+    /// The values of the holds that were ended without an error.
+    ended_values: Vec<String>,
     /// The replies to the endings, for the report of a failure.
     replies: Vec<String>,
 }
@@ -309,17 +311,16 @@ impl Contender {
     }
 
     fn end(&mut self, value: &str) {
-        self.lock.history.lock().unwrap().ended_value = Some(value.to_owned());
         loop {
             let is_last_try = self.is_over.load(Ordering::Relaxed);
             let reply = self.send_ending(value);
             let mut history = self.lock.history.lock().unwrap();
             history.replies.push(reply.clone());
             if !reply.starts_with('-') {
+                history.ended_values.push(value.to_owned());
                 return;
             }
             if is_last_try {
-                history.ended_value = None;
                 return;
             }
             drop(history);
