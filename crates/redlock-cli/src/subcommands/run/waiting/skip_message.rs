@@ -17,6 +17,10 @@ use crate::subcommands::run::options::Client;
 /// because `--hold-at-least` is slightly less than the interval between scheduled runs.
 pub(crate) const SAME_RUN_DIVISOR: u32 = 2;
 
+/// How often a waiting host checks whether the job has finished. The first check comes after this
+/// time too, so that a run that gets its lock at once sends none.
+const FINISH_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The information needed to report a skipped run.
 pub(crate) struct SkipContext {
     /// The exit code of a skipped run, which `--conflict-exit-code` may override.
@@ -39,6 +43,33 @@ impl SkipContext {
         self.same_run_window().is_some_and(|same| before > same)
     }
 
+    /// Whether a lock with `left` to go outlasts this run's `wait`.
+    fn outlasts(&self, left: Duration, wait: Duration) -> bool {
+        wait < left + clock::since(self.began)
+    }
+
+    /// Returns once a finished run keeps one of `keys` beyond `wait`. A host that waited on could get
+    /// the lock only after a data loss, and would then repeat the job.
+    pub(crate) async fn wait_for_finished_run(
+        &self,
+        redlock: &Redlock,
+        keys: &[String],
+        wait: Duration,
+    ) {
+        loop {
+            tokio::time::sleep(FINISH_POLL_INTERVAL).await;
+            for key in keys {
+                if let Ok(Some(holder)) = redlock.holder(key).await
+                    && holder.ended().is_some()
+                    && let Some(left) = holder.remaining()
+                    && self.outlasts(left, wait)
+                {
+                    return;
+                }
+            }
+        }
+    }
+
     /// Checks that no node remembers a run whose `--hold-at-least` outlasts `wait`, the time for which
     /// this run would have waited for it. A quorum can lack the keys of that run after a data loss.
     pub(crate) async fn check_not_finished(
@@ -53,7 +84,7 @@ impl SkipContext {
         let redlock = &client.redlock;
         let reads = keys.iter().map(|key| redlock.finished_work_left(key, hold));
         for (key, left) in keys.iter().zip(try_join_all(reads).await?) {
-            if left.is_some_and(|left| wait < left + clock::since(self.began)) {
+            if left.is_some_and(|left| self.outlasts(left, wait)) {
                 // Always reported, because an operator may have broken the lock to get this run.
                 return Err(Failure::Held {
                     text: format!(
