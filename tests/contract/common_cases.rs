@@ -28,7 +28,7 @@ cases!(
     extending_after_the_keys_are_gone_reports_a_loss: two_paused multi writer slot leader;
     extending_with_a_shorter_ttl_does_not_shorten_the_lease: multi writer slot leader;
     another_owners_key_is_left_alone: multi writer slot leader;
-    a_key_of_another_type_is_contention_and_left_alone: multi writer slot leader;
+    a_key_of_another_type_denies_the_lock_and_is_left_alone: multi writer slot leader;
     a_cancelled_wait_ends_at_once: two_paused multi writer slot;
     max_wait_is_respected_and_the_error_has_the_cause: one two_paused;
     fixed_retry_of_five_makes_exactly_five_attempts: multi writer slot;
@@ -114,7 +114,13 @@ async fn a_dropped_wait_leaves_no_key(world: World) {
 /// node-redlock, redis-lock, aioredlock, redlock-py: a failed attempt leaves the keys that it has set.
 async fn a_contended_attempt_leaves_no_key(world: World) {
     let planted = world.plant_against_a_quorum("job");
-    contended(world.ours("job").try_lock().await);
+    if planted.len() >= world.quorum() {
+        contended(world.ours("job").try_lock().await);
+    } else {
+        // The keys show no holder, so a try would go on until its time limit.
+        let once = Retry::fixed(1, Duration::from_millis(1));
+        contended(world.ours("job").retry(once).lock().await);
+    }
     let expected: Vec<_> = world
         .living()
         .map(|node| planted.contains(&node).then(|| FOREIGN.to_owned()))
@@ -272,7 +278,7 @@ async fn another_owners_key_is_left_alone(world: World) {
         .await;
 }
 
-async fn a_key_of_another_type_is_contention_and_left_alone(world: World) {
+async fn a_key_of_another_type_denies_the_lock_and_is_left_alone(world: World) {
     let replaced = world.ours("replaced").lock().await.unwrap();
     // In one step: the lock's own command may still be on its way to a node that was not needed.
     let replace = "redis.call('DEL', KEYS[1]) return redis.call('RPUSH', KEYS[1], 'x', 'y')";
@@ -282,7 +288,7 @@ async fn a_key_of_another_type_is_contention_and_left_alone(world: World) {
             run(&world.cluster, node, &replace);
         }
     }
-    contended(world.ours("list").try_lock().await);
+    no_quorum(world.ours("list").try_lock().await);
     is_lost(&replaced).await;
     assert_eq!(replaced.release().await, Ok(Released::AlreadyExpired));
     world.redlock.shutdown().await;

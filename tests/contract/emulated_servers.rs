@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use redlock_quorum::{
-    Declared, Guard, NodeFailure, NodeOptions, QuarantineCause, Redlock, RedlockBuilder,
+    Declared, Guard, NodeFailure, NodeOptions, QuarantineCause, Redlock, RedlockBuilder, Retry,
 };
 
 use crate::emulation::{Emulated, Profile};
@@ -90,7 +90,10 @@ async fn works(server: &Emulated, builder: RedlockBuilder) {
     assert_eq!(declared[0].result(), Ok(&Declared::Now));
     let second = builder.connect().await.unwrap();
     each_kind_works(&first, &second).await;
-    assert_eq!(server.errors(), [""; 0]);
+    let mut errors = server.errors();
+    // The query of a try reads a key both as a string and as a set of readers.
+    errors.retain(|error| !error.starts_with("WRONGTYPE"));
+    assert_eq!(errors, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -301,7 +304,8 @@ async fn a_lost_write_on_one_of_three_nodes_allows_a_second_holder_with_a_higher
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_write_on_one_of_four_nodes_allows_no_second_holder() {
     lose_the_last_write(4, async |redlock, first| {
-        contended(try_lock(redlock, KEY).await);
+        let once = Retry::fixed(1, Duration::from_millis(1));
+        contended(redlock.lock(KEY).retry(once).await);
         assert!(first.is_valid());
     })
     .await;

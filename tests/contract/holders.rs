@@ -51,13 +51,17 @@ async fn locking_a_key_with_application_data_fails_and_preserves_the_data() {
             lock.try_read().await,
             lock.try_write().await.map(Into::into),
             redlock.multi([name, &free]).unwrap().try_lock().await,
+            redlock.try_lock(name).max_wait(soon / 4).await,
+        ] {
+            let error = no_quorum(refused).to_string();
+            assert!(error.contains("is not a lock"), "{error}");
+        }
+        for refused in [
             redlock.lock(name).max_wait(soon).await,
             redlock.lock_shared(name).max_wait(soon).await,
         ] {
             assert_eq!(named(refused), (String::new(), false), "{name}");
         }
-        // Data is no holder.
-        no_quorum(redlock.try_lock(name).max_wait(soon / 4).await);
         assert!(redlock.inspect(name).await.unwrap().is_other_data());
     });
     futures::future::join_all(refusals).await;

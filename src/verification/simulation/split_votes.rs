@@ -26,16 +26,17 @@ enum Call {
     TokenLock,
 }
 
-/// The calls that promise to end within one node timeout.
-const BOUNDED: [Call; 6] = [
+/// The calls whose attempts learn the holder. A token lock needs a query for that.
+const WITH_GUARD: [Call; 8] = [
     Call::Mutex,
     Call::ZeroWait,
     Call::Multi,
     Call::Writer,
     Call::Permit,
     Call::Election,
+    Call::Client,
+    Call::ClientPermit,
 ];
-const CONFIRMED: [Call; 3] = [Call::Client, Call::ClientPermit, Call::TokenLock];
 
 impl Call {
     /// Returns whether the call got the lock, which then stays taken for a second.
@@ -96,7 +97,7 @@ async fn exactly_one_of_simultaneous_tries_wins() {
         for server in &fleet.network.servers()[NODES - nodes_down..] {
             server.crash();
         }
-        for call in BOUNDED.into_iter().chain(CONFIRMED) {
+        for call in WITH_GUARD.into_iter().chain([Call::TokenLock]) {
             for tick in 0..ticks {
                 sleep(SECOND * 2).await;
                 // Each name is used twice, because the losers ask the queue node the second time.
@@ -115,7 +116,7 @@ async fn exactly_one_of_simultaneous_tries_wins() {
 #[tokio::test(start_paused = true)]
 async fn a_held_lock_is_refused_after_one_round_trip_to_a_quorum() {
     let distance = Duration::from_millis(20);
-    for call in BOUNDED {
+    for call in WITH_GUARD {
         let fleet = Fleet::new();
         let replicas = replicas_in_zones(&fleet, 2, distance).await;
         sleep(SECOND).await;
@@ -136,7 +137,7 @@ async fn a_held_lock_is_refused_after_one_round_trip_to_a_quorum() {
 
 /// The holder's key is on one node only: another is down, and the third has lost the key.
 #[tokio::test(start_paused = true)]
-async fn a_vote_that_stays_split_is_refused_within_the_node_timeout() {
+async fn a_vote_that_stays_split_finds_no_quorum_within_five_node_timeouts() {
     let fleet = Fleet::new();
     let replicas = replicas_in_zones(&fleet, 2, Duration::from_millis(5)).await;
     sleep(SECOND).await;
@@ -145,6 +146,11 @@ async fn a_vote_that_stays_split_is_refused_within_the_node_timeout() {
     fleet.network.servers()[1].delete_keys(&["job".to_owned()]);
     fleet.network.servers()[2].crash();
     let began = fleet.time.now();
-    assert!(!Call::Mutex.wins(&replicas[1], "job").await);
-    assert!(fleet.time.now() - began <= replicas[1].coordinator.settings().node_timeout());
+    let tried = Call::Mutex.try_and_leave(&replicas[1], "job").await;
+    assert!(
+        matches!(tried, Err(LockError::NoQuorum { .. })),
+        "{tried:?}"
+    );
+    let node_timeout = replicas[1].coordinator.settings().node_timeout();
+    assert!(fleet.time.now() - began <= node_timeout * 5);
 }

@@ -71,6 +71,21 @@ fn without_a_dealer_a_try_that_is_not_polled_refuses_the_others_for_one_node_tim
 }
 
 #[test]
+fn a_try_gives_way_only_if_the_dealer_has_promised_its_free_slots() {
+    let claim = permit();
+    for (reply, refusal) in [
+        (DealReply::Promised, TryFailure::GaveWay),
+        (DealReply::Refused(None), TryFailure::NotDealt),
+    ] {
+        let queues = &mut Queues::new(NODE_TIMEOUT);
+        let mut deal = asked(&claim);
+        assert_eq!(deal.handle_reply(queues, reply), DealStep::Refused(None));
+        assert_eq!(deal.refusal(), refusal);
+        assert!(queues.find_contended(&claim).is_some());
+    }
+}
+
+#[test]
 fn one_try_at_a_time_replaces_a_dealt_slot_that_it_has_lost() {
     let claim = permit();
     let queues = &mut contended(&claim);
@@ -100,6 +115,7 @@ fn tries_skip_the_dealer_only_after_a_quiet_win_or_error_replies() {
     for (is_quiet, end, route) in [
         (true, DealEnd::Acquired, TryRoute::Attempt),
         (false, DealEnd::Acquired, TryRoute::AskDealer),
+        (false, DealEnd::JoinedReaders, TryRoute::Attempt),
         (false, DealEnd::Rejected, TryRoute::Attempt),
         (true, DealEnd::Unused, TryRoute::AskDealer),
         (true, DealEnd::SplitVote, TryRoute::AskDealer),

@@ -9,7 +9,7 @@ fn at(millis: u64) -> Moment {
 
 fn ticket(permits: usize, began: u64) -> QueryTicket {
     let semaphore = Resource::named("job").to_semaphore(0..permits);
-    QueryTicket::new(&Claim::slot(&semaphore, 0), at(began))
+    QueryTicket::new(&semaphore, at(began))
 }
 
 /// Returns queries whose `first` was sent at 10 ms, and the ticket of its try.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use redlock_console::Failure;
 use redlock_quorum::{
-    Guard, LockError, Multi, Mutex, OptionalExt as _, Permit, Redlock, RwLock, Semaphore,
-    SettingsError,
+    Guard, LockError, Multi, Mutex, Permit, Redlock, RwLock, Semaphore, SettingsError,
 };
 
 /// The kind of lock that the command line asks for.
@@ -77,24 +76,14 @@ impl LockHandle {
         }
     }
 
-    /// Acquires the lock without waiting. `None` if another owner holds it.
-    pub(crate) async fn try_lock(
-        &self,
-        redlock: &Redlock,
-        keys: &[String],
-        ttl: Duration,
-    ) -> Result<Option<AcquiredLock>, LockError> {
-        let guard = match self {
-            Self::One(_) => redlock.try_lock(&keys[0]).ttl(ttl).await,
-            Self::Several(_) => redlock.try_lock_all(keys).ttl(ttl).await,
-            Self::Reader(_) => redlock.try_lock_shared(&keys[0]).ttl(ttl).await,
-            // `Redlock::try_permit` returns a plain guard, which has no slot number.
-            Self::Slot(semaphore) => {
-                let permit = semaphore.try_acquire().await?;
-                return Ok(Some(AcquiredLock::of_permit(permit)));
-            }
-        };
-        guard.map(AcquiredLock::of).optional()
+    /// Acquires the lock without waiting.
+    pub(crate) async fn try_lock(&self) -> Result<AcquiredLock, LockError> {
+        match self {
+            Self::One(mutex) => mutex.try_lock().await.map(AcquiredLock::of),
+            Self::Several(multi) => multi.try_lock().await.map(AcquiredLock::of),
+            Self::Reader(lock) => lock.try_read().await.map(AcquiredLock::of),
+            Self::Slot(semaphore) => semaphore.try_acquire().await.map(AcquiredLock::of_permit),
+        }
     }
 }
 
