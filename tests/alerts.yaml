@@ -59,6 +59,27 @@ tests:
           - exp_labels: { severity: critical, outcome: no quorum, instance: cut off }
             exp_annotations: { summary: "Clients on cut off cannot acquire locks, because they have no quorum" }
 
+  - name: services whose tries are refused without an attempt, with rare stalls or until an outage
+    interval: 1m
+    input_series:
+      - { series: 'redlock_attempts_total{outcome="no quorum", instance="rare"}', values: 0+1x15 }
+      - { series: 'redlock_attempts_total{outcome="contended", instance="rare"}', values: 1x15 }
+      - { series: 'redlock_wait_seconds_count{outcome="contended", instance="rare"}', values: 0+40x15 }
+      - { series: 'redlock_wait_seconds_count{outcome="contended", kind="job", instance="rare"}', values: 0+40x15 }
+      - { series: 'redlock_attempts_total{outcome="no quorum", instance="outage"}', values: 0 0+100x14 }
+      - { series: 'redlock_wait_seconds_count{outcome="contended", kind="job", instance="outage"}', values: 0 100x14 }
+    alert_rule_test:
+      - alertname: RedlockClientsWithoutQuorum
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, outcome: no quorum, instance: outage }
+            exp_annotations: { summary: "Clients on outage cannot acquire locks, because they have no quorum" }
+      - alertname: RedlockAttemptsFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, outcome: no quorum, instance: outage }
+            exp_annotations: { summary: "On outage, 100% of the lock attempts get no quorum" }
+
   - name: nodes that keep stalling, rare failures, and an outage of five minutes
     interval: 1m
     input_series:
