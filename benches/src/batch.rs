@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use redlock_bench::sides::Locker;
+use redlock_bench::sides::{Call, Locker};
 use redlock_bench::{Error, cpu_time};
 use redlock_console::output::percentile;
 
@@ -30,10 +30,11 @@ pub(crate) struct Sample {
     pub(crate) took: Duration,
 }
 
-/// Runs lock-and-release cycles for `length`, with one task per name, so the locks are uncontended.
+/// Repeats `call` for `length`, with one task per name, so the tasks do not compete.
 /// As in a service, the tasks are spawned on the runtime. Each task completes at least one cycle.
 pub(crate) async fn run(
     side: Locker,
+    call: Call,
     names: Vec<String>,
     length: Duration,
 ) -> Result<Sample, Error> {
@@ -43,7 +44,9 @@ pub(crate) async fn run(
     let mut tasks = Vec::new();
     for name in names {
         let side = side.clone();
-        tasks.push(tokio::spawn(async move { cycles(&side, &name, end).await }));
+        tasks.push(tokio::spawn(async move {
+            cycles(&side, call, &name, end).await
+        }));
     }
     let mut all = TaskResults::default();
     for task in tasks {
@@ -83,11 +86,15 @@ struct TaskResults {
     error: Option<Error>,
 }
 
-async fn cycles(side: &Locker, name: &str, end: Instant) -> TaskResults {
+async fn cycles(side: &Locker, call: Call, name: &str, end: Instant) -> TaskResults {
     let mut done = TaskResults::default();
     let mut last = Instant::now();
     loop {
-        if let Err(error) = side.cycle(name).await {
+        let result = match call {
+            Call::Cycle => side.cycle(name).await,
+            Call::RefusedTry => side.refused_try(name).await,
+        };
+        if let Err(error) = result {
             done.failed += 1;
             done.error = Some(error);
         }

@@ -43,7 +43,7 @@ struct Options {
     /// Seed for the order of the batches
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Measure only this section: tasks, replay, nodes, links, faults, guards, kinds or holders
+    /// Measure only this section: tasks, replay, nodes, links, faults, guards, kinds, refusals or holders
     #[arg(long, value_name = "SECTION")]
     only: Option<String>,
     /// Directory for the tables, the charts and results.json
@@ -138,8 +138,8 @@ fn write(
     }
     let server = Testbed::start(DEFAULT, runtimes)?.server()?;
     let mut text = format!(
-        "# Results\n\n{server} on this machine, without persistence. Times are per cycle: a lock \
-         and its release. Ratios to the baseline are in parentheses.\n"
+        "# Results\n\n{server} on this machine, without persistence unless a row says otherwise. \
+         Times are per cycle: a lock and its release, or a refused try. Ratios to the baseline are in parentheses.\n"
     );
     let mut figures = BTreeMap::new();
     for Section { name, title, .. } in sections {

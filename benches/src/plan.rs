@@ -10,7 +10,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use redlock_bench::Error;
-use redlock_bench::sides::Side;
+use redlock_bench::sides::{Call, Side};
 use redlock_quorum::testing::support::Random;
 
 use crate::batch::Sample;
@@ -56,6 +56,9 @@ pub(crate) struct Condition {
     /// The round-trip time of the simulated links, or zero for direct loopback connections.
     pub(crate) round_trip: Duration,
     pub(crate) fault: Fault,
+    /// Whether the nodes sync each write to disk.
+    pub(crate) is_durable: bool,
+    pub(crate) call: Call,
     pub(crate) tasks: usize,
 }
 
@@ -100,6 +103,8 @@ pub(crate) const DEFAULT: Condition = Condition {
         kind: FaultKind::Dead,
         phase: FaultPhase::Steady,
     },
+    is_durable: false,
+    call: Call::Cycle,
     tasks: 64,
 };
 
@@ -173,6 +178,11 @@ pub(crate) fn sections() -> Vec<Section> {
             ..DEFAULT
         }));
     }
+    let refusals = [false, true].map(|is_durable| Condition {
+        is_durable,
+        call: Call::RefusedTry,
+        ..DEFAULT
+    });
     let current_thread = Condition {
         runtime: Runtime::CurrentThread,
         ..ONE_TASK
@@ -247,6 +257,12 @@ pub(crate) fn sections() -> Vec<Section> {
                 ReplayPermit,
             ],
         },
+        Section {
+            name: "refusals",
+            title: "Refused tries",
+            conditions: few_and_many(&refusals),
+            sides: &[Ours, Baseline, Rslock],
+        },
     ]
 }
 
@@ -280,7 +296,7 @@ impl Section {
         }
         tokio::time::sleep(SETTLED_WITHIN).await;
         for testbed in &plan.testbeds {
-            if testbed.condition.fault.nodes == 0 {
+            if testbed.condition.fault.nodes == 0 && testbed.condition.call == Call::Cycle {
                 testbed.check_empty()?;
             }
         }

@@ -121,6 +121,7 @@ impl Row {
             "nodes": condition.nodes,
             "round_trip_seconds": condition.round_trip.as_secs_f64(),
             "fault": condition.fault.to_string(),
+            "durable": condition.is_durable,
             "tasks": condition.tasks,
             "side": self.cell.side.to_string(),
             "batches": self.batches,

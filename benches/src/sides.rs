@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use redlock_quorum::{Fencing, Redlock, RedlockBuilder};
-use rslock::LockManager;
+use redlock_quorum::{Fencing, OptionalExt as _, Redlock, RedlockBuilder};
+use rslock::{LockError, LockManager};
 
 use crate::Error;
 use crate::baseline::replay::Replay;
@@ -20,6 +20,15 @@ pub(crate) const TTL: Duration = Duration::from_secs(10);
 
 /// The number of permits of each semaphore.
 pub(crate) const PERMITS: usize = 5;
+
+/// What a side repeats.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Call {
+    /// [`Locker::cycle`].
+    Cycle,
+    /// [`Locker::refused_try`].
+    RefusedTry,
+}
 
 /// An implementation or configuration that is measured. The variants before `Baseline` are this
 /// library, and replays of its commands.
@@ -200,6 +209,29 @@ impl Locker {
                 tokio::task::spawn_blocking(cycle).await?
             }
         }
+    }
+
+    /// Makes one try for the mutex `name`, which another owner holds.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the try is refused.
+    pub async fn refused_try(&self, name: &str) -> Result<(), Error> {
+        let is_refused = match self {
+            Self::Ours(redlock, _) => redlock.try_lock(name).await.optional()?.is_none(),
+            Self::Baseline(baseline) => baseline.is_refused(name).await?,
+            Self::Rslock(manager) => {
+                let mut manager = manager.clone();
+                manager.set_retry(1, Duration::ZERO);
+                let tried = manager.lock(name.as_bytes(), TTL).await;
+                matches!(tried, Err(LockError::Unavailable))
+            }
+            Self::Replay(..) | Self::Redlock(_) => return Err("this side has no try".into()),
+        };
+        if !is_refused {
+            return Err("a try for a held lock was not refused".into());
+        }
+        Ok(())
     }
 }
 

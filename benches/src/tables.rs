@@ -11,13 +11,17 @@ use crate::report::{Measured, Row};
 /// The heading of a column, and the function that returns its text for a row.
 struct Column(&'static str, fn(&Row) -> String);
 
-const COLUMNS: [Column; 13] = [
+const COLUMNS: [Column; 14] = [
     Column("runtime", |row| row.cell.condition.runtime.to_string()),
     Column("nodes", |row| row.cell.condition.nodes.to_string()),
     Column("added round trip", |row| {
         format!("{} ms", row.cell.condition.round_trip.as_millis())
     }),
     Column("failed nodes", |row| row.cell.condition.fault.to_string()),
+    Column("durable", |row| {
+        let is_durable = row.cell.condition.is_durable;
+        if is_durable { "yes" } else { "no" }.to_owned()
+    }),
     Column("tasks", |row| grouped(row.cell.condition.tasks as f64)),
     Column("lock", |row| row.cell.side.to_string()),
     Column("median latency", |row| figure(Some(row.p50), duration)),
@@ -57,6 +61,7 @@ pub(crate) fn is_in_summary(section: &str, Cell { condition, side }: Cell) -> bo
         "nodes" => side == Side::Ours && condition.nodes != DEFAULT.nodes,
         "links" => side != Side::Baseline && condition.round_trip == Duration::from_millis(20),
         "faults" => side != Side::Baseline && condition.fault.nodes == 2,
+        "refusals" => true,
         "guards" => condition.tasks == 1 && matches!(side, Side::NoFencing | Side::Bare),
         _ => !matches!(side, Side::Ours | Side::Baseline),
     }

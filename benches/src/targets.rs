@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redlock_bench::Bound::{self, AtLeast, AtMost};
-use redlock_bench::sides::{REPLAYS, Side};
+use redlock_bench::sides::{Call, REPLAYS, Side};
 use serde_json::{Value, json};
 
 use crate::plan::{
@@ -216,7 +216,7 @@ impl Evaluation<'_> {
         self.add(&hung, TAIL_LATENCY, AtMost(1.5));
     }
 
-    /// Leaves out the slow links. There every client takes two round trips, so the ratio is 1 and
+    /// Compares cycles, and leaves out the slow links. There every client takes two round trips, so the ratio is 1 and
     /// noise would decide.
     fn other_crates(&mut self) {
         for peer in [Side::Rslock, Side::Redlock] {
@@ -224,6 +224,7 @@ impl Evaluation<'_> {
                 .records
                 .iter()
                 .filter(|record| record.cell.side == peer && record.section != "links")
+                .filter(|record| record.cell.condition.call == Call::Cycle)
                 .map(|record| (record.section, record.cell))
                 .collect();
             let ratios = cells.into_iter().filter_map(|(section, cell)| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use redlock_bench::sides::{Locker, Side};
+use redlock_bench::sides::{Call, Locker, Side};
 use redlock_bench::{Error, node_cpu_micros};
 use redlock_quorum::Redlock;
 use redlock_quorum::testing::{Clients, Durability, Link, Linked, LocalCluster};
@@ -12,6 +12,9 @@ use tokio::runtime::{Builder, Handle};
 
 use crate::batch::{self, Sample};
 use crate::plan::{Cell, Condition, FaultKind, Runtime};
+
+/// The token of the holder that refuses tries.
+const HOLDER: &str = "localhost:12345:0123456789ab7def8123456789abcdef";
 
 /// Handles to the two tokio runtimes under test. The multi-thread runtime is the program's main
 /// runtime. The current-thread runtime runs on a separate thread.
@@ -96,15 +99,34 @@ impl Testbed {
             let side = side as usize;
             format!("bench:{runtime}{side:02}:{task:06}")
         });
-        let batch = batch::run(self.connected[&connection].clone(), names.collect(), length);
+        let names: Vec<_> = names.collect();
+        let requests = match condition.call {
+            Call::Cycle => 2.0,
+            Call::RefusedTry => {
+                self.occupy(&names)?;
+                1.0
+            }
+        };
+        let locker = self.connected[&connection].clone();
+        let batch = batch::run(locker, condition.call, names, length);
         let before = self.node_usage()?;
         let mut sample = runtime.spawn(batch).await??;
         if let (Some(before), Some(after)) = (before, self.node_usage()?) {
             let cycles = sample.cycles as f64;
             sample.node_cpu = after.cpu.saturating_sub(before.cpu).div_f64(cycles);
-            sample.calls_per_write = 2.0 * cycles / (after.reads - before.reads);
+            sample.calls_per_write = requests * cycles / (after.reads - before.reads);
         }
         Ok(sample)
+    }
+
+    /// Gives each of `names` a holder on all nodes, for the life of the testbed.
+    fn occupy(&self, names: &[String]) -> Result<(), Error> {
+        let mut command = vec!["MSET"];
+        command.extend(names.iter().flat_map(|name| [name.as_str(), HOLDER]));
+        for node in 0..self.condition.nodes {
+            self.cluster().command(node, &command)?;
+        }
+        Ok(())
     }
 
     /// Returns the work that a node has done so far. `None` if the condition has a fault, because
@@ -185,9 +207,14 @@ impl Testbed {
 
 /// Starts the nodes of a condition, and the links that delay their traffic.
 pub(crate) fn start_nodes(condition: Condition) -> Result<Linked<LocalCluster>, Error> {
+    let durability = if condition.is_durable {
+        Durability::Always
+    } else {
+        Durability::Volatile
+    };
     let cluster = LocalCluster::builder()
         .nodes(condition.nodes)
-        .durability(Durability::Volatile)
+        .durability(durability)
         .start()?;
     let nodes = Linked::new(cluster, 1)?;
     let link = Link::Slow {

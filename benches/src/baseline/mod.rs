@@ -69,14 +69,30 @@ impl Baseline {
 
     pub(crate) async fn cycle(&self, name: &str) -> Result<(), Error> {
         let token = token()?;
-        let mut set = Cmd::new();
-        set.arg("SET").arg(name).arg(&token);
-        set.arg("NX").arg("PX").arg(TTL.as_secs() * 1000);
+        let set = set_if_free(name, &token);
         let mut release = Cmd::new();
         release.arg("EVALSHA").arg(&*self.release).arg(1);
         release.arg(name).arg(&token);
         self.exchange(Request::Command(set), Request::Command(release))
             .await
+    }
+
+    /// Sends the bare `SET NX` to all nodes, and returns whether the first quorum of replies denies
+    /// it. A denial needs no rollback. A task awaits the other replies, as in a cycle.
+    pub(crate) async fn is_refused(&self, name: &str) -> Result<bool, Error> {
+        let set = Arc::new(set_if_free(name, &token()?));
+        let mut replies = FuturesUnordered::new();
+        for mut connection in self.connections.iter().cloned() {
+            let set = Arc::clone(&set);
+            replies.push(async move { connection.send_packed_command(&set).await });
+        }
+        for _ in 0..=self.connections.len() / 2 {
+            if replies.next().await.transpose()? != Some(Value::Nil) {
+                return Ok(false);
+            }
+        }
+        tokio::spawn(async move { while replies.next().await.is_some() {} });
+        Ok(true)
     }
 
     /// Sends `acquire` and then `release` to all nodes, and awaits a quorum for each.
@@ -106,6 +122,13 @@ impl Baseline {
         }
         Ok(())
     }
+}
+
+fn set_if_free(name: &str, token: &str) -> Cmd {
+    let mut set = Cmd::new();
+    set.arg("SET").arg(name).arg(token);
+    set.arg("NX").arg("PX").arg(TTL.as_secs() * 1000);
+    set
 }
 
 /// Sends `request` to one node, and returns the request if it has succeeded.
