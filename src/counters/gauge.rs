@@ -2,6 +2,8 @@
 //! because those for StatsD and OpenTelemetry keep no sum, and so cannot apply an increment.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::metrics::{MetricUpdate, Series};
@@ -10,21 +12,33 @@ use crate::types::is_thread_muted;
 /// The name of a metric, and the value of its only label.
 type GaugeId = (&'static str, Arc<str>);
 
-/// The value of each gauge that is not zero. All clients share it, as they share the time series.
-static VALUES: Mutex<BTreeMap<GaugeId, f64>> = Mutex::new(BTreeMap::new());
+/// Each gauge that has a handle or is not zero. All clients share it, as they share the time series.
+static GAUGES: Mutex<BTreeMap<GaugeId, SharedValue>> = Mutex::new(BTreeMap::new());
 
-/// One time series of a gauge.
+#[derive(Default)]
+struct SharedValue {
+    /// The bits of an `f64`.
+    bits: Arc<AtomicU64>,
+    handles: usize,
+}
+
+/// A handle to one time series of a gauge. Creating and dropping it takes a mutex, but an update
+/// takes none, because every lock updates gauges.
 pub(super) struct Gauge {
     id: GaugeId,
+    bits: Arc<AtomicU64>,
     series: Series,
 }
 
 impl Gauge {
     pub(super) fn new(metric: &'static str, label: &'static str, value: &Arc<str>) -> Self {
-        Self {
-            id: (metric, Arc::clone(value)),
-            series: Series::new(metric, Some((label, value)), &[]),
-        }
+        let series = Series::new(metric, Some((label, value)), &[]);
+        let id = (metric, Arc::clone(value));
+        let mut gauges = GAUGES.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = gauges.entry(id.clone()).or_default();
+        shared.handles += 1;
+        let bits = Arc::clone(&shared.bits);
+        Self { id, bits, series }
     }
 
     /// Reports the current value, so that the time series exists.
@@ -40,17 +54,34 @@ impl Gauge {
         self.update(|_| value);
     }
 
-    fn update(&self, change: impl FnOnce(f64) -> f64) {
-        // The watchdog thread must not wait for a thread that is blocked in the recorder.
+    fn update(&self, change: impl Fn(f64) -> f64) {
+        // The watchdog's own connections do not count.
         if !cfg!(feature = "metrics") || is_thread_muted() {
             return;
         }
-        let mut values = VALUES.lock().unwrap_or_else(PoisonError::into_inner);
-        let value = change(values.remove(&self.id).unwrap_or(0.0));
-        if value != 0.0 {
-            values.insert(self.id.clone(), value);
+        let change = |bits| change(f64::from_bits(bits)).to_bits();
+        let mut bits = change(self.bits.update(AcqRel, Acquire, change));
+        loop {
+            self.series
+                .update(MetricUpdate::Gauge(f64::from_bits(bits)));
+            // Our report may have overwritten a newer one. The check is a write, so that the report
+            // of any later change follows ours.
+            match self.bits.compare_exchange(bits, bits, AcqRel, Acquire) {
+                Ok(_) => return,
+                Err(newer) => bits = newer,
+            }
         }
-        // Under the mutex, or an older value could arrive last, and stay.
-        self.series.update(MetricUpdate::Gauge(value));
+    }
+}
+
+impl Drop for Gauge {
+    fn drop(&mut self) {
+        let mut gauges = GAUGES.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(shared) = gauges.get_mut(&self.id) {
+            shared.handles -= 1;
+            if shared.handles == 0 && self.bits.load(Acquire) == 0 {
+                gauges.remove(&self.id);
+            }
+        }
     }
 }
