@@ -41,9 +41,12 @@ pub async fn serve(redlock: Redlock, socket: TcpListener, app: Router) -> anyhow
     let server = server.with_graceful_shutdown(async { drop(stopped.await) });
     let server = tokio::spawn(server.into_future());
 
-    sigterm.recv().await;
+    let delay = tokio::select! {
+        _ = sigterm.recv() => 5 * SECOND, // until the load balancer has seen the 503
+        _ = tokio::signal::ctrl_c() => Duration::ZERO,
+    };
     let requests = async {
-        tokio::time::sleep(5 * SECOND).await; // until the load balancer has seen the 503
+        tokio::time::sleep(delay).await;
         drop(stop); // closes the listener
         let _ = server.await;
     };

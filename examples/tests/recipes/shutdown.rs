@@ -177,6 +177,20 @@ async fn a_hung_request_neither_blocks_the_shutdown_nor_has_its_key_removed() {
     assert!(is_held(&cluster.connect().await, "lock:order").await);
 }
 
+#[tokio::test]
+async fn ctrl_c_stops_a_server_and_frees_its_leadership() {
+    let _turn = SIGNALS.lock().await;
+    let cluster = InProcessCluster::new();
+    let other = cluster.connect().await;
+    let server = Server::start(&cluster.connect().await, Router::new()).await;
+    wait_until(async || is_held(&other, "lock:outbox").await).await;
+
+    kill_process(getpid(), Signal::INT).unwrap();
+    wait_until(async || server.redlock.is_draining()).await;
+    server.exit().await.unwrap();
+    assert!(!is_held(&other, "lock:outbox").await);
+}
+
 /// The caller of a request has hung up, and its task continues.
 #[tokio::test]
 async fn detached_work_gets_the_time_that_the_requests_leave_and_is_named_if_it_is_cut_off() {
