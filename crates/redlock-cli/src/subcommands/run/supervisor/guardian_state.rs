@@ -29,8 +29,9 @@ use super::policy::{GuardianConfig, KILL_MARGIN, TerminationPolicy};
 /// drain a pipe. Also the interval between searches for background work.
 pub(super) const LINGER: Duration = Duration::from_millis(500);
 /// After a pause, the wait for a renewal takes at most one in this many parts of the time that is left
-/// for stopping.
-const RENEWAL_WAIT_PARTS: u32 = 10;
+/// for stopping. It must cover a retry, which takes up to 500 ms: the first renewal does not count if its
+/// reply precedes the new observation of the nodes.
+const RENEWAL_WAIT_PARTS: u32 = 2;
 /// A longer time between two rounds of SIGKILL is a pause, in which the processes could not die.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long SIGKILL is repeated at most, because a process that survives it can start others forever.

@@ -46,7 +46,7 @@ fn a_late_deadline_waits_briefly_for_a_renewal() {
         Action::Terminate,
     ];
     assert_eq!(guardian().handle(Event::Tick, SECOND * 2), terminate);
-    for (resumed, wait_end) in [(millis(2001), millis(2002)), (millis(2500), millis(2550))] {
+    for (resumed, wait_end) in [(millis(2001), millis(2002)), (millis(2500), millis(2750))] {
         let mut state = guardian();
         assert_eq!(state.handle(Event::Tick, resumed), []);
         assert_eq!(state.wake_at(), Some(wait_end));
