@@ -13,7 +13,7 @@ use std::process::Command;
 use redlock_console::processes::{Descendants, Reaper, adopt_orphans};
 use redlock_console::signals::{ALL, Signals};
 use redlock_console::{Exit, Failure};
-use rustix::process::{Pid, getpid, setsid};
+use rustix::process::{Pid, Signal, getpid, setsid};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use tokio::net::UnixStream;
 
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
     // The guardian must survive the signals that end `redlock run`, which are often sent to all
     // processes of a service. Install handlers instead of ignoring the signals, because the command
     // would inherit the "ignore" setting.
-    let _handlers = Signals::listen(ALL)?;
+    let signals = Signals::listen(ALL)?;
     adopt_orphans();
     let mut channel = Channel::new(connect(&args.socket).map_err(failed)?).await;
     if channel.receive::<GoAhead>().await.is_none() {
@@ -77,12 +77,17 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         setsid().map_err(io::Error::from).map_err(failed)?;
     }
     let driver = GuardianDriver::new(args.supervision, descendants);
-    supervise(driver, channel, reaper).await;
+    supervise(driver, channel, reaper, signals).await;
     Ok(Exit::SUCCESS)
 }
 
 /// The guardian's event loop.
-async fn supervise(mut driver: GuardianDriver, mut channel: Channel, mut reaper: Reaper) {
+async fn supervise(
+    mut driver: GuardianDriver,
+    mut channel: Channel,
+    mut reaper: Reaper,
+    mut signals: Signals,
+) {
     let mut has_tool = true;
     while !driver.is_finished() {
         let first = tokio::select! {
@@ -97,6 +102,10 @@ async fn supervise(mut driver: GuardianDriver, mut channel: Channel, mut reaper:
             .into_iter()
             .chain(unread.into_iter().map(Event::Message));
         driver.handle(inputs, now, &mut |message| channel.send(&message));
+        // A signal that preceded the command's exit is reported before the search for work can end.
+        if signals.take_arrived().await.contains(&Signal::TERM) {
+            channel.send(&FromGuardian::TermReceived);
+        }
     }
     channel.flush().await;
 }

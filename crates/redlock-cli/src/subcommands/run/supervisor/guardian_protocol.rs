@@ -55,6 +55,8 @@ pub(super) enum FromGuardian {
     NotStarted(i32),
     /// The command has exited. Its descendants may still be running.
     Ended(CommandExit),
+    /// The guardian itself has received SIGTERM, so the sender has not chosen `redlock run` alone.
+    TermReceived,
     /// Only the lead time is left until the last deadline that the guardian received, and the
     /// guardian is terminating the command. The lease may still be renewed.
     DeadlinePassed,

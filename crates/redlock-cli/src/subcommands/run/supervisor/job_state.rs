@@ -116,9 +116,10 @@ enum Work {
 struct SignalLog {
     has_any: bool,
     first_term_at: Option<Moment>,
-    /// Whether SIGTERM came while the command ran. The command then decides what must finish, and
-    /// its background processes are no work.
-    has_stopped_command: bool,
+    /// Whether SIGTERM preceded the report of the command's exit.
+    is_term_early: bool,
+    /// Whether the guardian has got a SIGTERM of its own, as from systemd.
+    has_guardian_term: bool,
     /// How many of the [`ENDING`] signals have arrived, and the last of them.
     ending: u32,
     last_ending: Option<i32>,
@@ -199,13 +200,17 @@ impl JobState {
 
     fn handle_message(&mut self, message: FromGuardian, now: Moment) -> Vec<Action> {
         let notify = |notice| vec![Action::Notify(notice)];
-        let is_stopped = self.signals.has_stopped_command;
+        let is_stopped = self.may_share_term_with_command();
         match message {
             FromGuardian::Started { .. } => self.has_started = true,
             FromGuardian::NotStarted(_) => {}
             FromGuardian::Ended(exit) => self.handle_command_exit(exit),
+            FromGuardian::TermReceived => self.signals.has_guardian_term = true,
             FromGuardian::WorkFound(_) | FromGuardian::Awaited(_) if is_stopped => {}
-            FromGuardian::CutShort(names, _) if is_stopped => return notify(Notice::Left(names)),
+            // A terminal is no evidence: the work would hardly have survived a signal to its group.
+            FromGuardian::CutShort(names, _) if is_stopped && self.signals.has_guardian_term => {
+                return notify(Notice::Left(names));
+            }
             FromGuardian::DeadlinePassed => self.interrupt(Interruption::LockLost, now),
             FromGuardian::HeldTooLong => self.interrupt(Interruption::HeldTooLong, now),
             FromGuardian::WorkFound(names) => self.work = Work::Running(names),
@@ -235,9 +240,16 @@ impl JobState {
         self.ending.status = Some(exit.status);
         let signals = &mut self.signals;
         signals.in_time = exit.ending_signals;
-        signals.has_stopped_command = signals
+        signals.is_term_early = signals
             .first_term_at
             .is_some_and(|at| at < exit.at + LINGER);
+    }
+
+    /// Whether the sender of our SIGTERM may have stopped the command too: by signalling all processes,
+    /// or the group that we share on a terminal. The command then decides what must finish, and its
+    /// background processes are no work. A SIGTERM for us alone counts only if it is forwarded in time.
+    fn may_share_term_with_command(&self) -> bool {
+        self.signals.is_term_early && (self.signals.has_guardian_term || self.had_terminal)
     }
 
     fn interrupt(&mut self, interruption: Interruption, now: Moment) {

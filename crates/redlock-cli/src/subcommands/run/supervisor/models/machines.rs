@@ -113,7 +113,10 @@ impl SupervisorModel {
             Action::SignalAll(_) if !found.contains(&COMMAND) => {
                 self.record_signal(world, DESCENDANT);
             }
-            Action::SignalCommand(_) | Action::SignalAll(_) | Action::TerminateFeeders => {}
+            Action::SignalCommand(signal) | Action::SignalAll(signal) => {
+                world.record.has_term_in_time |= signal == Signal::TERM && found.contains(&COMMAND);
+            }
+            Action::TerminateFeeders => {}
             Action::Terminate => {
                 for index in found {
                     self.record_signal(world, index);

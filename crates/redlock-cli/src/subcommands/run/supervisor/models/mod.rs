@@ -39,7 +39,7 @@ const KILLS_IN_TIME: &str = "SIGKILL is sent before the lease ends, or at once a
 const KEEPS_LOCK: &str = "the job does not end beside a process that SIGKILL may still end";
 const ADMITS_CUT: &str = "a run whose work was cut short does not exit with 0";
 const COMMAND_DECIDES: &str =
-    "without a pause, a command that was running at SIGTERM decides the exit code";
+    "without a pause, a running command that gets SIGTERM decides the exit code";
 const ENDS: &str = "every run ends";
 
 struct SupervisorModel {
@@ -186,10 +186,10 @@ struct World {
 struct Record {
     has_sent_kill: bool,
     is_tool_killed: bool,
-    /// Whether SIGTERM came while the command ran.
+    /// Whether the running command has got SIGTERM.
     has_term_in_time: bool,
-    /// Whether SIGTERM came before the command's exit was known. No observer can tell that from a
-    /// SIGTERM in time.
+    /// Whether all processes got SIGTERM before the command's exit was known. No observer can tell
+    /// that from a SIGTERM in time.
     has_term_before_report: bool,
     is_work_cut: bool,
     has_ended: bool,
@@ -367,9 +367,9 @@ impl SupervisorModel {
                 let command = &mut world.processes[COMMAND];
                 (*command == Process::Running).then(|| *command = Process::Exited(1 << 8))?;
             }
-            Incident::SignalTool(signal) => world.signal_tool(signal),
+            Incident::SignalTool(signal) => world.signals.push_back(signal.as_raw()),
             Incident::SignalAll(signal) => {
-                world.signal_tool(signal);
+                world.signal_all(signal);
                 // While the command runs, the fate of its work is its own business.
                 if !world.processes[COMMAND].is_alive() {
                     self.record_signal(world, DESCENDANT);
@@ -395,6 +395,7 @@ impl SupervisorModel {
         let is_work = self.scenario.role != Role::Daemon
             && !self.scenario.policy.background_wait.is_zero()
             && !self.scenario.policy.leave_running
+            && !world.record.has_term_in_time
             && !world.record.has_term_before_report;
         world.record.is_work_cut |= world.processes[index].is_alive()
             && self.mortality(index) != Mortality::Refuses
@@ -513,7 +514,7 @@ impl World {
             || wake_at.is_some_and(|at| at <= self.now)
     }
 
-    fn signal_tool(&mut self, signal: Signal) {
+    fn signal_all(&mut self, signal: Signal) {
         self.signals.push_back(signal.as_raw());
         if signal == Signal::TERM {
             let command = self.processes[COMMAND];
@@ -522,6 +523,9 @@ impl World {
             );
             self.record.has_term_in_time = command.is_alive();
             self.record.has_term_before_report = command != Process::Reaped || is_just_reported;
+            if self.guardian.is_some() && !self.is_substitute {
+                self.to_tool.push_back(Some(FromGuardian::TermReceived));
+            }
         }
     }
 
