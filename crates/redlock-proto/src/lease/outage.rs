@@ -13,6 +13,8 @@ use crate::types::Ttl;
 pub const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A handshake and a renewal take about seven round trips, and a node timeout should cover four.
 const NODE_TIMEOUTS_TO_RENEW: u32 = 2;
+/// TCP repeats a lost connection request after this time, and then doubles the interval (RFC 6298).
+const FIRST_RETRANSMISSION: Duration = Duration::from_secs(1);
 /// The result is rounded down to this step, because it is no more exact.
 const STEP: Duration = Duration::from_millis(100);
 
@@ -30,7 +32,8 @@ impl HolderTimings {
     /// the lease.
     ///
     /// In the worst case, the outage begins just before a renewal, and leaves the connections dead.
-    /// It ends just after a connection attempt has begun, which then times out.
+    /// It ends just after a connection request was lost. The attempt then times out, unless TCP
+    /// repeats the request first.
     pub fn survivable_outage(self) -> Duration {
         let ttl = self.ttl;
         let at_renewal = self.drift.validity(ttl).saturating_sub(renewal_period(ttl));
@@ -40,8 +43,11 @@ impl HolderTimings {
         if until_connected < SilenceTimeouts::new(self.node_timeout, ttl).stalled {
             return Duration::ZERO;
         }
-        let reconnecting = self.connect_timeout.saturating_add(RECONNECT_BACKOFF_MAX);
-        let outage = until_connected.saturating_sub(reconnecting);
+        let until_attempt_ends = until_connected.saturating_sub(RECONNECT_BACKOFF_MAX);
+        let with_timeout = until_attempt_ends.saturating_sub(self.connect_timeout);
+        // The interval until the next request is at most the outage plus the first interval.
+        let with_retransmission = until_attempt_ends.saturating_sub(FIRST_RETRANSMISSION) / 2;
+        let outage = with_timeout.max(with_retransmission);
         STEP * (outage.as_millis() / STEP.as_millis()) as u32
     }
 }

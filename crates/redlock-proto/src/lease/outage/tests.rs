@@ -12,8 +12,10 @@ fn the_survivable_outage_follows_from_ttl_drift_and_timeouts() {
         // The renewal period grows no further.
         (30_000, 0.01, 250, 1_000, 20_000),
         (10_000, 0.09, 250, 1_000, 2_700),
-        (10_000, 0.01, 250, 3_000, 1_500),
-        (10_000, 0.01, 250, u64::MAX, 0),
+        (10_000, 0.01, 250, 2_000, 2_500),
+        // TCP repeats the connection request before the attempt times out.
+        (10_000, 0.01, 250, 5_000, 1_700),
+        (10_000, 0.01, 250, u64::MAX, 1_700),
         (10_000, 0.01, 1_000, 1_000, 2_000),
         // A dead connection is replaced too late.
         (10_000, 0.01, 1_100, 1_000, 0),
