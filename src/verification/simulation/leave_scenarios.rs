@@ -6,6 +6,7 @@ use redlock_sim::{Data, Persistence};
 use tokio::time::sleep;
 
 use super::fleet_scenarios::Fleet;
+use crate::error::FailureCause;
 use crate::{ExtendError, Guard, Redlock, TickOutcome};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -166,6 +167,21 @@ async fn the_search_for_a_finished_job_waits_briefly_for_a_hung_node_and_not_for
     assert!(search_time(1).await <= SECOND);
     fleet.network.servers()[0].crash();
     assert!(search_time(2).await < SECOND / 10);
+}
+
+/// Such a wait would delay every tick of a periodic job, and cost it ticks if its period is short.
+#[tokio::test(start_paused = true)]
+async fn only_a_new_client_makes_the_search_wait_for_a_slow_handshake() {
+    let (fleet, _) = durable_fleet().await;
+    let route = fleet.network.route((1, 0));
+    route.modify(|route| route.extra_reply_delay = Duration::from_millis(850));
+    let redlock = fleet.connect(1).await;
+    sleep(SECOND * 2).await;
+    let failure = redlock.nodes()[0].failure().cloned().unwrap();
+    assert_eq!(failure.cause(), Some(FailureCause::TooSlow));
+    let began = fleet.time.now();
+    assert_eq!(redlock.finished_work_left("job", PERIOD).await, Ok(None));
+    assert!(fleet.time.now() - began < SECOND / 10);
 }
 
 async fn run_tick(redlock: &Redlock, tick: SystemTime) -> Option<TickOutcome<()>> {
