@@ -2,13 +2,25 @@
 
 use std::time::Duration;
 
-use redlock_proto::types::{INTERNAL_PREFIX, KeyPrefix, name_of_semaphore_key, parse_slot_key};
+use redlock_proto::types::{
+    INTERNAL_PREFIX, KeyPrefix, TRY_READERS_MAX, name_of_semaphore_key, parse_slot_key,
+};
 
 use super::hold::Waiter;
 
 /// The commands that test, set, renew or delete the key of a lock, or that wait for it.
-pub(super) const LOCK_COMMANDS: [&str; 10] = [
-    "SET", "PEXPIRE", "DEL", "DELEX", "DELIFEQ", "ZADD", "ZREM", "EXISTS", "MGET", "HSET",
+pub(super) const LOCK_COMMANDS: [&str; 11] = [
+    "SET",
+    "PEXPIRE",
+    "DEL",
+    "DELEX",
+    "DELIFEQ",
+    "ZADD",
+    "ZREM",
+    "EXISTS",
+    "MGET",
+    "HSET",
+    "ZREVRANGE",
 ];
 
 /// The key of a lock, or of one slot of a semaphore.
@@ -100,6 +112,14 @@ pub(super) fn parse_wait<'a>(words: &[&'a str]) -> Option<(&'a str, Waiter)> {
         ("HSET", "intent", _) => Some((lock, Waiter::Writer)),
         _ => None,
     }
+}
+
+/// Returns the key that the query of a try reads. A try that a holder refuses again sends nothing else.
+pub(super) fn parse_try_query(words: &[&str]) -> Option<LockKey> {
+    let ["ZREVRANGE", key, "0", last, "WITHSCORES"] = words else {
+        return None;
+    };
+    LockKey::parse(key).filter(|_| last.parse() == Ok(TRY_READERS_MAX - 1))
 }
 
 /// Returns the name of the semaphore whose number of slots a command records, and that number.

@@ -1,7 +1,7 @@
 //! The model of one key on all nodes, on which the reported commands are replayed: which owner
 //! tokens each node has, and until when.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use redlock_console::clock::nanos;
@@ -30,6 +30,9 @@ pub(super) struct Origin {
 #[derive(Debug, Default)]
 pub(super) struct KeyModel {
     pub(super) tokens: Vec<OwnerToken>,
+    /// The nodes and senders of the tries that have found this key taken, and have not joined its
+    /// readers since.
+    queries: BTreeSet<(usize, Owner)>,
 }
 
 /// An owner token that is on at least one node.
@@ -75,6 +78,12 @@ impl KeyModel {
         tokens.any(|token| token.is_reader() || token.owner != origin.owner)
     }
 
+    /// Records the query of a try, and returns whether it shows that its sender is kept out. A reader
+    /// that finds only readers joins them, so only a repeated query does.
+    pub(super) fn handle_try_query(&mut self, origin: Origin) -> bool {
+        self.is_taken(origin) && !self.queries.insert((origin.node, origin.owner))
+    }
+
     /// Replays a change, and returns the indexes of the tokens that it has affected.
     pub(super) fn apply(&mut self, change: Change<'_>, origin: Origin) -> Vec<usize> {
         self.tokens.retain(|token| !token.expiries.is_empty());
@@ -104,6 +113,7 @@ impl KeyModel {
                 self.set(index, ttl, origin)
             }
             Change::AddReader(ttl, token) => {
+                self.queries.remove(&(node, owner));
                 let index = self.find_or_add(owner, token, Mode::Reader);
                 self.set(index, ttl, origin)
             }
