@@ -55,7 +55,7 @@ fn doctor_and_tune_advise_longer_timeouts_for_high_latency_nodes() {
         "…raise connect_timeout and node_timeout; `redlock tune`…",
     );
     let raised = json!({ "verdict": "unsafe" });
-    let expected = json!({ "settings": [raised, raised, {}, {}, {}, {}, {}] });
+    let expected = json!({ "settings": [raised, raised, {}, {}, {}, {}] });
     scene.json(&format!("tune --duration=1s {options}"), 0, &expected);
 }
 
