@@ -230,7 +230,7 @@ async fn a_request_that_hangs_times_drain_after_out_and_its_lock_is_not_released
         let (fleet, stopping, _) = two_clients().await;
         let request = async {
             let _guards = join_all(names.iter().map(|name| stopping.lock(name))).await;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let began = fleet.time.now();
         let drained = stopping.drain_after(TTL * 2, request).await;

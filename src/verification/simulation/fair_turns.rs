@@ -160,7 +160,9 @@ impl Scenario {
             let call = match kind {
                 LockKind::Permit => redlock.permit(name, PERMITS as usize),
                 LockKind::Reader => redlock.lock_shared(name),
-                _ => redlock.lock(name),
+                LockKind::Mutex | LockKind::Multi | LockKind::Writer | LockKind::Leader => {
+                    redlock.lock(name)
+                }
             };
             let max_wait = self.fair_wait() * RUN_LENGTH * 2;
             let guard = call.max_wait(max_wait).await.unwrap();
