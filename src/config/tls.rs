@@ -262,12 +262,13 @@ fn skips_verification(own: &TlsOptions, common: &TlsOptions) -> Result<bool, Set
     reason = "programs that need post-quantum algorithms install a provider that has them"
 )]
 fn crypto_provider() -> Option<Arc<CryptoProvider>> {
-    CryptoProvider::get_default().cloned().or_else(|| {
-        cfg_select! {
-            feature = "tls" => Some(Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())),
-            _ => None,
-        }
-    })
+    let provider = CryptoProvider::get_default().cloned();
+    #[cfg(feature = "tls")]
+    let provider = provider.or_else(|| {
+        let ring = tokio_rustls::rustls::crypto::ring::default_provider();
+        Some(Arc::new(ring))
+    });
+    provider
 }
 
 /// Builds the error for a client certificate and key that rustls rejected.
