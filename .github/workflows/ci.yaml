@@ -12,11 +12,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # The `rust-version` of Cargo.toml. A newer clippy has new lints, which must not fail an unrelated change.
       - run: rustup toolchain install 1.100 --component clippy,rustfmt && rustup default 1.100
       # `make current-server` installs its Redis with micromamba.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       # The tests of sandboxes and host names need user namespaces, which Ubuntu 24.04 restricts.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: bash .ci/run
@@ -26,7 +26,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test

@@ -10,7 +10,7 @@ jobs:
     env:
       COMPOSE_PROJECT_NAME: shop
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: { submodules: true }
       # The crate is not published, so this installs the CLI from a Git submodule in vendor/redlock-quorum.
       - run: cargo install --locked --path vendor/redlock-quorum/crates/redlock-cli
@@ -22,7 +22,7 @@ jobs:
           --nodes compose:shop --instances compose:shop/shop
           --check 'docker compose exec -T shop shop check /data/shop.db'
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: chaos-report
           path: report
