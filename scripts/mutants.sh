@@ -94,11 +94,11 @@ test_mutants() {
     update_remaining
 }
 
-# Compiles only the tests below the path $1. The other test files stay, because they also define shared helpers.
+# Compiles only the tests below the path $1. The other test modules stay, because they also define shared helpers.
 enable_tests() {
-    find "$crate/src" -name '*tests.rs' | while read -r file; do
+    find "$crate/src" -name '*.rs' | while read -r file; do
         case $file in
-        "$1"/*) edit='s/#\[cfg(any())\]/#[test]/' ;;
+        "$1".rs | "$1"/*) edit='s/#\[cfg(any())\]/#[test]/' ;;
         *) edit='s/#\[test\]/#[cfg(any())]/' ;;
         esac
         sed "$edit" "$file" >"$work/edited"

@@ -87,7 +87,7 @@ fn modules_import_only_allowed_layers() {
             // Unit tests use the testing kit.
             continue;
         }
-        for named in named_parts(&fs::read_to_string(&file).unwrap()) {
+        for named in named_parts(without_tests(&fs::read_to_string(&file).unwrap())) {
             if named != part && !allowed.contains(&named.as_str()) {
                 wrong.push(format!("{}: {part} must not name {named}", file.display()));
             }
@@ -132,7 +132,7 @@ fn connection_multiplexer_and_transport_import_no_higher_modules() {
             // A relative path must not leave the module either.
             let depth = file.strip_prefix(&node).unwrap().iter().count();
             let way_out = "super::".repeat(depth - usize::from(file.ends_with("mod.rs")));
-            let leaves = code_lines(&text).any(|line| line.contains(&way_out));
+            let leaves = code_lines(without_tests(&text)).any(|line| line.contains(&way_out));
             assert!(!leaves, "{}: {way_out}", file.display());
         }
     }
@@ -194,7 +194,7 @@ fn the_protocol_has_no_shared_state_and_no_io() {
         let text = fs::read_to_string(&file).unwrap();
         let is_test = file.to_string_lossy().ends_with("tests.rs")
             || file.iter().any(|name| name == "models");
-        for line in code_lines(&text).filter(|_| !is_test) {
+        for line in code_lines(without_tests(&text)).filter(|_| !is_test) {
             let word = impure.iter().find(|word| line.contains(**word));
             assert_eq!(word, None, "{}: {line}", file.display());
         }
@@ -226,6 +226,11 @@ fn named_parts(text: &str) -> Vec<String> {
         }
     }
     parts
+}
+
+/// The text before the module of unit tests, which ends a file.
+fn without_tests(text: &str) -> &str {
+    text.split("\nmod tests {\n").next().unwrap()
 }
 
 fn code_lines(text: &str) -> impl Iterator<Item = &str> {

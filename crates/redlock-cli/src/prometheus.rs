@@ -16,4 +16,11 @@ pub(crate) fn escape_label_value(label: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn label_values_are_escaped() {
+        assert_eq!(escape_label_value("a\"b\\c\nd:1"), r#"a\"b\\c\nd:1"#);
+    }
+}
