@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the procedures of docs/operations.md one after another, on real servers, under load and with default settings. The
+# Runs the procedures of docs/operations.md and docs/change-nodes.md, on real servers, under load and with default settings. The
 # commands and pauses are read from that page; only the node lists are replaced. Fails if two jobs overlap, a job gets no
 # lock, or a holder loses its lock. Prints the longest gap between two jobs. Takes about nine minutes, mostly in pauses.
 #
@@ -47,17 +47,17 @@ change() {
     say "change from $1 to $2"
     [ -z "$3" ] || add_servers "$3"
     configure "$1" "$2"
-    [ $# = 4 ] || run_block operations wait-for-new-nodes
+    [ $# = 4 ] || run_block change-nodes wait-for-new-nodes
     deploy
     local limit=$((SECONDS + 120))
-    until run_block operations watch-change >members; do
+    until run_block change-nodes watch-change >members; do
         [ $SECONDS -lt $limit ] || fail "the change does not finish: $(cat members)"
         sleep 2
     done
     configure "$2"
     deploy
     configure "$1" "$2"
-    run_block operations check-for-outdated-clients >members || fail "the final check fails: $(cat members)"
+    run_block change-nodes check-for-outdated-clients >members || fail "the final check fails: $(cat members)"
     grep -q '^outdated: .*next_nodes' members || fail "the final check misses the first deploy: $(cat members)"
     configure "$2"
 }
@@ -86,7 +86,7 @@ sudo() { sleep $REBOOT && start_durable "$host" && reboots=$((reboots + 1)); }
 configure() {
     local next='/^next_nodes/d'
     [ $# = 1 ] || next="s|^(next_nodes += ).*|\1[$(urls '"%s",' "$2")]|"
-    block operations both-lists "s|^(nodes += ).*|\1[$(urls '"%s",' "$1")]|; $next" >redlock.toml
+    block change-nodes both-lists "s|^(nodes += ).*|\1[$(urls '"%s",' "$1")]|; $next" >redlock.toml
 }
 
 # Gives that configuration to the jobs, and replaces the holders as a rolling deploy does.
@@ -133,7 +133,7 @@ add_servers() {
         start_durable "$name"
     done
     touch redlock.toml
-    run_block operations init-new-servers "s|--node .*|$(urls '--node %s ' "$1")|" >/dev/null
+    run_block change-nodes init-new-servers "s|--node .*|$(urls '--node %s ' "$1")|" >/dev/null
 }
 
 start_durable() { start_server "$1" --appendonly yes --appendfsync always; }

@@ -106,7 +106,7 @@ expect_pause_check() {
         printf '%-18s NOT RUN, because sqlite3 is missing (pause-check)\n' "$1"
         return
     fi
-    check=$(sh "$here/scripts/named-block.sh" "$here/docs/chaos-formats.md" pause-check)
+    check=$(sh "$here/scripts/named-block.sh" "$here/docs/chaos-service.md" pause-check)
     for run in "$runs/$1"/*; do
         (cd "$run/service" && sh -c "$check" && echo passed || echo failed) >"$run/pause-check.verdict"
     done

@@ -59,7 +59,7 @@ impl CopiedNodes {
     pub(crate) const DESCRIPTION: &str = "one of these servers has a copy of the other's data. A client that uses both puts one \
          of them in quarantine, and may choose the original";
     pub(crate) const ADVICE: &str = "The copy needs a node record of its own. Do not delete the \
-         record on the original, which can stop locking; follow docs/operations.md, \"A new \
+         record on the original, which can stop locking; follow docs/change-nodes.md, \"A new \
          server has a copy of a node\".";
 
     /// Finds the first such group among the connected nodes.

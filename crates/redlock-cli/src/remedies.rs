@@ -4,7 +4,7 @@
 /// library's advice has the same words.
 pub(crate) const MOVED_LOCKS_WARNING: &str = "Do not move locks to other nodes, databases or \
      names by simply redeploying their clients, because a lock could get a second holder; follow \
-     docs/configuration.md, \"Move locks\".";
+     docs/change-nodes.md, \"Move locks\".";
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@
 macro_rules! moved_locks_warning {
     () => {
         "Do not move locks to other nodes, databases or names by simply redeploying their \
-         clients, because a lock could get a second holder; follow docs/configuration.md, \
+         clients, because a lock could get a second holder; follow docs/change-nodes.md, \
          \"Move locks\"."
     };
 }

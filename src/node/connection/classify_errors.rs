@@ -22,7 +22,7 @@ const PROTECTED_MODE_DETAIL: &str = "the server is in protected mode, and accept
 /// services have only database 0.
 const ONE_DATABASE_DETAIL: &str = "the server has no such database; it may have only database 0; \
      remove the number from the URL only if no client has used it yet, because a lock could get \
-     two holders; see docs/configuration.md, \"Move locks\"";
+     two holders; see docs/change-nodes.md, \"Move locks\"";
 
 /// The first two bytes of the TLS records that a server may send first: an alert or a handshake.
 const TLS_RECORD_PREFIXES: [[u8; 2]; 2] = [[0x15, 3], [0x16, 3]];

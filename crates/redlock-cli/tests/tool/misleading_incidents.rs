@@ -17,7 +17,7 @@ fn init_of_added_nodes_lets_a_client_with_both_lists_lock_at_once() {
     let job = |options| scene.run(&format!("run --no-wait {former} {options} job -- true"));
     job("").quietly(0);
 
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../docs/change-nodes.md");
     let command = named_block(page, "init-new-servers");
     let command = command.replace("redis://b", &urls[1]);
     let command = command.replace("redis://c", &urls[2]);

@@ -17,7 +17,7 @@ on_host() { port=$(cat $2); shift 2; $client -p $port "$@"; }
 alias redis-cli=on_host"#;
 
 const NODES: &str = include_str!("../../../../docs/nodes.md");
-const ADMINISTRATION: &str = include_str!("../../../../docs/administration.md");
+const CHANGE_NODES: &str = include_str!("../../../../docs/change-nodes.md");
 const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
 const KUBERNETES: &str = include_str!("../../../../docs/kubernetes.md");
 const MANIFEST: &str = include_str!("../../../../docs/kubernetes.yaml");
@@ -134,7 +134,7 @@ fn documented_servers_are_durable_and_documented_commands_exist() {
         Scene::of(builder).json("doctor --sample=0s", 0, &expected);
     }
     let scene = Scene::new(1);
-    let pages = [NODES, OPERATIONS, ADMINISTRATION].concat();
+    let pages = [NODES, OPERATIONS, CHANGE_NODES].concat();
     let named = pages.split('`').skip(1).step_by(2);
     let named = named.filter_map(|code| code.strip_prefix("redlock "));
     let named: BTreeSet<_> = named.filter(|command| !command.contains('\n')).collect();

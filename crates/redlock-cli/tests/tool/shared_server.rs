@@ -52,7 +52,7 @@ fn a_move_to_a_replica_never_quarantines_the_original() {
     waiting.tells(section);
     assert_eq!([id(0), id(1)], [original.clone(), original.clone()]);
 
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../docs/change-nodes.md");
     scene.write("new", scene.cluster.port(1).to_string());
     let remedy = format!("{REDIS_CLI}\n{}", named_block(page, "prepare-copy"));
     scene.shell(&remedy).finish().ends(0);
