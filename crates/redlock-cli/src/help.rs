@@ -48,9 +48,8 @@ pub(crate) fn group_subcommands(command: Command) -> Command {
     command.help_template(text)
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "lab"))]
 mod tests {
-    #![cfg(feature = "lab")]
 
     use super::*;
 
