@@ -257,7 +257,7 @@ mod tests {
     /// no lock for 22 s.
     #[test]
     fn times_before_boot_are_representable() {
-        let year = Duration::from_secs(365 * 24 * 60 * 60);
+        let year = Duration::from_hours(365 * 24);
         let now = SystemEnv.now();
         assert!(now.saturating_sub(year * 60) < now.saturating_sub(year * 59));
     }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 
 /// How long to wait for an instance that was paused within a transaction.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
+const BUSY_TIMEOUT: Duration = Duration::from_mins(1);
 const BREACHES_SHOWN: usize = 5;
 
 const SCHEMA: &str = "

@@ -85,8 +85,8 @@ async fn meet(data: &[u8], ttl: Duration) -> usize {
         .connect_timeout(ttl / 2)
         .max_wait(ttl / 2)
         // The server's clock may show any time.
-        .max_clock_skew(Duration::from_secs(1000 * 24 * 60 * 60))
-        .fence_retention(Duration::from_secs(3650 * 24 * 60 * 60))
+        .max_clock_skew(Duration::from_hours(1000 * 24))
+        .fence_retention(Duration::from_hours(3650 * 24))
         .fencing(if data.len().is_multiple_of(4) {
             Fencing::Off
         } else {

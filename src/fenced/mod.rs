@@ -30,7 +30,7 @@ const COMMAND_WORDS_MAX: usize = 7_900;
 /// time is probably a mistaken unit.
 const STAMP_EXPIRY_MIN: Duration = Duration::from_secs(1);
 /// The longest expiry of a stamp, ten years. Leave the expiry out to keep stamps for longer.
-const STAMP_EXPIRY_MAX: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
+const STAMP_EXPIRY_MAX: Duration = Duration::from_hours(3650 * 24);
 
 /// The magnitude from which Lua, which has only floating-point numbers, may round an integer.
 const INEXACT_INTEGER_MIN: u64 = 1 << 53;

@@ -14,7 +14,7 @@ use crate::types::sync::{Mutex, spawn_thread};
 
 /// How long the thread outlives its last task. It is kept for reuse, because starting a thread
 /// costs as much as acquiring and releasing a lock.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 static INBOX: LazyLock<Mutex<Inbox>> = LazyLock::new(Mutex::default);
 

@@ -10,7 +10,7 @@ use crate::types::sync::Mutex;
 pub(super) struct LogLimiter(Mutex<Option<Moment>>);
 
 impl LogLimiter {
-    const INTERVAL: Duration = Duration::from_secs(60);
+    const INTERVAL: Duration = Duration::from_mins(1);
 
     /// Whether the caller should log the warning now. Returns `true` at most once per
     /// [`INTERVAL`](Self::INTERVAL).

@@ -36,7 +36,7 @@ const TAKEOVER_LINGER: Duration = Duration::from_secs(2);
 
 /// A runtime that has run no task for this long is considered deadlocked. Its leases are left to
 /// expire, so that other clients get the locks.
-const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const DEADLOCK_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Starts the client's watchdog unless it is running. Each lock and each check of the renewer calls
 /// this, so a start that has failed is repeated.

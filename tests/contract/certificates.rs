@@ -62,7 +62,7 @@ impl Authority {
                 reason = "certificates are valid by the wall clock"
             )]
             let now = std::time::SystemTime::now();
-            params.not_after = (now + std::time::Duration::from_secs(20 * 3600)).into();
+            params.not_after = (now + std::time::Duration::from_hours(20)).into();
         }
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();

@@ -194,7 +194,7 @@ async fn left(redlock: &Redlock, name: &str) -> Duration {
 /// day.
 async fn leave_keeps_the_lock_for_the_requested_time(nodes: Nodes) {
     let second = nodes.client().await;
-    for time in [Duration::from_secs(20), Duration::from_secs(24 * 60 * 60)] {
+    for time in [Duration::from_secs(20), Duration::from_hours(24)] {
         let first = nodes.client().await;
         let mutex = first.lock("mutex").await.unwrap();
         let both = first.lock_all(["multi", "too"]).await.unwrap();

@@ -92,7 +92,7 @@ async fn delayed_replies_arrive_concurrently() {
 async fn in_paused_time_a_lock_survives_sleep_but_expires_on_advance() {
     let redlock = InProcessCluster::new().connect().await;
     let guard = redlock.lock(KEY).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(600)).await;
+    tokio::time::sleep(Duration::from_mins(10)).await;
     assert!(guard.is_valid() && redlock.has_quorum());
     tokio::time::advance(Duration::from_secs(60)).await;
     assert!(!guard.is_valid());

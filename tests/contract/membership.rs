@@ -26,7 +26,7 @@ const CLIENTS: usize = 4;
 const HOLD: Duration = Duration::from_millis(40);
 /// A restarted service that gets no lock for this long is locked out. On a starved machine, each
 /// turn of another service can take a whole [`TTL`]. The simulation checks that there is no delay.
-const LOCKOUT: Duration = Duration::from_secs(180);
+const LOCKOUT: Duration = Duration::from_mins(3);
 
 /// A client's node lists, chosen from five nodes.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -17,7 +17,7 @@ use redlock_quorum::{
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Longer than any test runs, so that a key that is gone was removed and did not expire.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const LONG: Duration = Duration::from_mins(1);
 
 /// How much longer than the protocol promises anything may take on a machine that is busy or pauses
 /// for a while.

@@ -36,7 +36,7 @@ async fn node_status_reports_the_validity_of_server_and_client_certificates() {
         panic!("{nodes:?}")
     };
     assert!(!theirs.is_ours && ours.is_ours);
-    let day = Duration::from_secs(24 * 3600);
+    let day = Duration::from_hours(24);
     let lasts = [theirs, ours].map(|one| one.valid.end.duration_since(one.valid.start).unwrap());
     assert!(
         day * 365 < lasts[0] && lasts[0] < day * 365 * 70 && lasts[1] > day * 365 * 79,

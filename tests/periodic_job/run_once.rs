@@ -101,7 +101,7 @@ async fn raising_the_lateness_repeats_no_tick_in_two_deploys_but_does_in_one() {
 #[tokio::test(start_paused = true)]
 async fn the_new_lateness_plus_the_skew_is_just_enough_time_between_the_deploys() {
     let old = Duration::from_secs(30);
-    let new = Duration::from_secs(300);
+    let new = Duration::from_mins(5);
     let skew = Duration::from_secs(150);
     let wait = new + skew;
     for (waited, is_repeated) in [(wait, false), (wait - SECOND * 5, true)] {

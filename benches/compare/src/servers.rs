@@ -20,7 +20,7 @@ use crate::system::System;
 const DISK: &str = "/var/tmp";
 
 /// The time within which the servers must grant their first lock. Three JVMs start slowly.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The timeout of one attempt to get the first lock, and of one status request.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

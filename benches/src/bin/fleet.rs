@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 const NODES: usize = 3;
 /// The clients' timeout, chosen to be longer than any scenario takes.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// How long the clients get to settle after they have started.
 const SETTLING: Duration = Duration::from_secs(10);
 /// How long the cost of idle clients is measured: long enough for several cycles of all periodic

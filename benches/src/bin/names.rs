@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 
 const TASKS: usize = 64;
 /// How long nodes retain a fencing token.
-const RETENTION: Duration = Duration::from_secs(10 * 60);
+const RETENTION: Duration = Duration::from_mins(10);
 const BASELINE_DURATION: Duration = Duration::from_secs(10);
 
 /// Measures the memory that a node retains for names that are locked once.

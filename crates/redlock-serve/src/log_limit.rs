@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::backend::now;
 
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Logs a warning, unless a warning of the same kind was logged within the last minute.
 pub(crate) fn warn_rate_limited(kind: &'static str, line: fmt::Arguments<'_>) {

@@ -14,7 +14,7 @@ const SLOTS: usize = 16_384;
 
 /// Timeout for the members to discover each other, and for replicas to sync with their masters.
 /// This usually takes 2 to 5 s.
-const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
+const FORMATION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Interval between two polls of a member.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

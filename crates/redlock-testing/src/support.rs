@@ -19,7 +19,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Timeout of [`eventually_blocking`]. Long enough to outlast a temporary freeze of the machine.
-const BLOCKING_TIMEOUT: Duration = Duration::from_secs(60);
+const BLOCKING_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Polls a condition until it holds.
 ///

@@ -14,7 +14,7 @@ const TTL: Duration = Duration::from_secs(10);
 /// The default `node_timeout`.
 const NODE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Longer than the quarantine of new nodes, and than any wait in these scenarios.
-const LONG: Duration = Duration::from_secs(120);
+const LONG: Duration = Duration::from_mins(2);
 /// Long enough for the few round trips of a hand-over, and shorter than any poll interval.
 const ROUND_TRIPS: Duration = Duration::from_millis(100);
 const KEY: &str = "job";

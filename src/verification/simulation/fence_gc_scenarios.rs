@@ -15,8 +15,8 @@ const NAMES: usize = 500;
 /// The number of old fencing tokens that one garbage collection step removes. A remainder smaller
 /// than one batch may stay on a node.
 const GC_BATCH_SIZE: usize = 100;
-const MINUTE: Duration = Duration::from_secs(60);
-const RETENTION: Duration = Duration::from_secs(10 * 60);
+const MINUTE: Duration = Duration::from_mins(1);
+const RETENTION: Duration = Duration::from_mins(10);
 /// A client that connects this much earlier than the others takes on the periodic updates of the
 /// node records.
 const HEAD_START: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use crate::{QuarantineCause, Redlock};
 
 const CLIENTS: usize = 5;
 /// Long enough for the quarantine of the new nodes to end.
-const IDLE_TIME: Duration = Duration::from_secs(60);
+const IDLE_TIME: Duration = Duration::from_mins(1);
 /// The interval at which a client observes each node.
 const OBSERVATION_INTERVAL: Duration = Duration::from_millis(2500);
 /// Long enough for the round trips of one observation.
@@ -124,7 +124,7 @@ async fn locking_resumes_after_a_clock_was_set_back_between_jobs() {
         redlock.shutdown().await;
     }
     sleep(IDLE_TIME).await;
-    idle.fleet.network.servers()[1].step_clock_back(Duration::from_secs(3600));
+    idle.fleet.network.servers()[1].step_clock_back(Duration::from_hours(1));
     let job = idle.fleet.connect(CLIENTS).await;
     sleep(Duration::from_secs(35)).await;
     let guard = job.try_lock("invoice").await;

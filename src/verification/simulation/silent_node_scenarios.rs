@@ -15,7 +15,7 @@ use crate::{RedlockBuilder, TickOutcome};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// Longer than any scenario.
-const FOR_EVER: Duration = Duration::from_secs(3600);
+const FOR_EVER: Duration = Duration::from_hours(1);
 
 /// Another application sends every node one command after another, each of which takes `each`.
 async fn run_slow_commands(service: &Service, each: Duration, lasts: Duration) {

@@ -119,7 +119,7 @@ impl View for InspectView {
             let _ = writeln!(text, "held for {}", short(held));
             // Nodes keep a fencing token for more than five minutes. Only for a lock held longer
             // than that can garbage collection explain a missing token.
-            let is_old = held > Duration::from_secs(5 * 60);
+            let is_old = held > Duration::from_mins(5);
             if is_old && slots.is_empty() && !lock.nodes().any(|node| node.fence().is_some()) {
                 let why =
                     "only the holder knows its fencing token, because the nodes remove old tokens";

@@ -152,7 +152,7 @@ fn waiting_commands_report_why_nodes_are_unusable() {
 #[test]
 fn a_candidate_reports_clock_skew_against_a_node() {
     let scene = Scene::of(LocalCluster::builder().nodes(1).adjustable_clocks());
-    let ahead = ClockStep::Forward(Duration::from_secs(300));
+    let ahead = ClockStep::Forward(Duration::from_mins(5));
     scene.cluster.step_clock(0, ahead).unwrap();
     let candidate = scene.start("elect job -- true");
     candidate.tells("this machine's clock is ");

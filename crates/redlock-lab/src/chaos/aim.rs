@@ -36,7 +36,7 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest [`overtime`]. Other faults may have occupied the instances until it begins.
 pub(super) const OVERTIME_MIN: Duration = Duration::from_secs(15);
 /// The longest [`overtime`], so that a TTL of hours does not prolong a run by hours.
-const OVERTIME_MAX: Duration = Duration::from_secs(60);
+const OVERTIME_MAX: Duration = Duration::from_mins(1);
 
 /// One repetition of an aimed fault.
 #[derive(Debug, Clone, PartialEq)]

@@ -12,7 +12,7 @@ pub(super) const QUARANTINE_MARGIN: Duration = Duration::from_secs(2);
 
 /// The upper limit for `max_ttl`. A lock that outlives its crashed holder by more than a day is a
 /// configuration error.
-pub const LONGEST_LEASE: Duration = Duration::from_secs(24 * 60 * 60);
+pub const LONGEST_LEASE: Duration = Duration::from_hours(24);
 
 /// The longest lease length that a client announces, which is also the default `max_ttl`.
 ///

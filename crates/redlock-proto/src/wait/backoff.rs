@@ -161,10 +161,7 @@ mod tests {
         else {
             panic!("exponential never gives up")
         };
-        assert!(
-            pause > Duration::from_secs(500 * 365 * 24 * 60 * 60),
-            "{pause:?}"
-        );
+        assert!(pause > Duration::from_hours(500 * 365 * 24), "{pause:?}");
     }
 
     proptest! {

@@ -10,7 +10,7 @@ use super::super::resp::Reply;
 use super::not_adjustable_error;
 
 /// The size of the step. It exceeds any delay between two commands, which would hide the step.
-const TRIAL_STEP: Duration = Duration::from_secs(60);
+const TRIAL_STEP: Duration = Duration::from_mins(1);
 
 /// Checks that each server's `TIME` follows a step of its clock, and undoes that step.
 pub(crate) fn check_clocks_adjustable(cluster: &LocalCluster) -> Result<(), ClusterError> {

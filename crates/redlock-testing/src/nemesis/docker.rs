@@ -15,9 +15,9 @@ use super::super::error::ClusterError;
 pub(super) const LABEL: &str = "--label=redlock-quorum=temporary";
 
 /// Timeout of a `docker` command. A daemon on an overloaded machine needs several seconds.
-pub(super) const DOCKER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const DOCKER_TIMEOUT: Duration = Duration::from_mins(1);
 /// Timeout of a `docker` command that may pull an image over a slow network.
-pub(super) const PULL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(super) const PULL_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Why the tool cannot reach or recognize a container.
 pub(super) const NO_OWN_ADDRESS: &str = "the container has no IP address of its own: it has exited, \

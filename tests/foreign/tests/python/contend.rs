@@ -22,7 +22,7 @@ pub(crate) const SECTIONS: usize = 2;
 
 /// The bound for a client that starves. A run takes a few seconds, so that a busy machine does not reach the
 /// bound.
-const STARVED_AFTER: Duration = Duration::from_secs(120);
+const STARVED_AFTER: Duration = Duration::from_mins(2);
 
 /// Foreign clients may leave keys behind until their TTL has passed, even on a quorum; see client.py.
 const THEIR_TTL: Duration = Duration::from_secs(1);

@@ -25,7 +25,7 @@ use tokio::net::TcpListener;
 const NODES: usize = 5;
 
 /// Longer than any test runs, so that a key of ours that is gone was removed and did not expire.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 /// How much longer than the protocols promise anything may take on a machine that is busy or pauses
 /// for a while.

@@ -18,7 +18,7 @@ use crate::progress;
 /// Upper bound of `--tasks`. More tasks would measure this machine instead of the nodes.
 const TASKS_MAX: usize = 1000;
 /// Upper bound of `--duration`, so that a typo does not put production nodes under load for hours.
-const DURATION_MAX: Duration = Duration::from_secs(600);
+const DURATION_MAX: Duration = Duration::from_mins(10);
 const DURATION_MIN: Duration = Duration::from_millis(100);
 
 const ABOUT: &str = "\

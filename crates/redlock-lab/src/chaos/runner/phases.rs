@@ -11,7 +11,7 @@ use super::Runner;
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the faults wait for the service's first lock without `--start-timeout`. They then begin
 /// anyway, because the service may lock rarely, or in a way that the tool cannot observe.
-const FIRST_LOCK_WAIT: Duration = Duration::from_secs(60);
+const FIRST_LOCK_WAIT: Duration = Duration::from_mins(1);
 /// How often the service's recovery is examined. Each examination reads all holds.
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How far a tick may be from the node's clock. A number that is further away is some other id.
-const TICK_DISTANCE_MAX: Duration = Duration::from_secs(24 * 3600);
+const TICK_DISTANCE_MAX: Duration = Duration::from_hours(24);
 
 /// The periodic jobs of the service, as far as their keys have shown them.
 #[derive(Debug, Default)]

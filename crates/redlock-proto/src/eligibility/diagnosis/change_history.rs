@@ -7,7 +7,7 @@ use crate::eligibility::membership::{ChangeProgress, Membership, VoterSet};
 use crate::eligibility::other_clients::ListInUse;
 
 /// How long a configuration is reported after its last use: until a daily job has run again.
-const REPORTED_FOR: Duration = Duration::from_secs(25 * 3600);
+const REPORTED_FOR: Duration = Duration::from_hours(25);
 
 /// The memberships that one node has recorded.
 #[derive(Clone, Copy, Debug)]
@@ -132,8 +132,8 @@ mod tests {
         ListInUse {
             list: text.to_owned(),
             is_ours: false,
-            begun: Duration::from_secs(minutes * 60),
-            announced: Duration::from_secs(minutes * 60),
+            begun: Duration::from_mins(minutes),
+            announced: Duration::from_mins(minutes),
             may_hold_locks: minutes == 0,
             misses_ours: false,
             is_shut_out: false,

@@ -40,7 +40,7 @@ fn renewals_are_staggered_within_a_third_of_the_ttl() {
 #[test]
 fn a_lease_with_a_ttl_of_a_day_is_renewed_at_least_every_seven_seconds() {
     let quorum = Quorum::new(3, QuorumSize::Majority).unwrap();
-    let day = Ttl::from_duration(Duration::from_secs(86_400));
+    let day = Ttl::from_duration(Duration::from_hours(24));
     let mut renewal = RenewalState::new(day, at(0), 1.0);
     let first = renewal.next_check();
     assert!(first <= at(6_667), "{first:?}");
