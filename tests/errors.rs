@@ -4,6 +4,7 @@
 #![cfg(feature = "testing")]
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
+use std::assert_matches;
 use std::error::Error;
 use std::time::Duration;
 
@@ -203,7 +204,7 @@ async fn run_error_converts_to_lock_error() {
         std::future::pending().await
     });
     let lost = lost.await;
-    assert!(matches!(lost, Err(LockError::Lost(_))), "{lost:?}");
+    assert_matches!(lost, Err(LockError::Lost(_)));
 }
 
 /// The bug: a worker tried once by `max_wait(ZERO).run(..)`, got `Timeout` where it matched
@@ -231,10 +232,7 @@ async fn try_run_reports_contention_for_mutex_multi_rwlock_and_semaphore() {
     ];
     for refused in refused {
         let refused = refused.unwrap_err();
-        assert!(
-            matches!(refused, RunError::NotAcquired(LockError::Contended { .. })),
-            "{refused:?}"
-        );
+        assert_matches!(refused, RunError::NotAcquired(LockError::Contended { .. }));
         assert!(refused.is_contended() && refused.is_retryable());
     }
     permit.release().await.unwrap();
@@ -319,10 +317,7 @@ async fn lease_check_fails_after_a_loss_or_a_release() {
         }
     });
     let loss = pages.await.unwrap().unwrap_err();
-    assert!(
-        matches!(loss, Loss::Denied { .. } | Loss::Expired { .. }),
-        "{loss:?}"
-    );
+    assert_matches!(loss, Loss::Denied { .. } | Loss::Expired { .. });
     assert_eq!(
         (guard.check(), lease.check()),
         (Err(loss.clone()), Err(loss))

@@ -1,5 +1,6 @@
 //! Locks of services whose threads are busy with synchronous work.
 
+use std::assert_matches;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ async fn keys_expire_at_max_hold_while_the_holder_blocks_the_runtime() {
     for node in 0..3 {
         assert_eq!(value(&cluster, node, KEY), None);
     }
-    assert!(matches!(lost(&guard).await, Loss::MaxHold { .. }));
+    assert_matches!(lost(&guard).await, Loss::MaxHold { .. });
 }
 
 /// The bug: the loss blamed the process, although the node had refused the watchdog's connection.

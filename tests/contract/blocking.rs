@@ -1,6 +1,7 @@
 //! The blocking API for threads without an async runtime, and how the async API behaves on such
 //! threads.
 
+use std::assert_matches;
 use std::thread;
 
 use futures::executor::block_on;
@@ -23,7 +24,7 @@ fn threads_lock_without_a_runtime() {
     let mutex = redlock.mutex(KEY).unwrap().max_wait(LONG);
     let guard = mutex.lock().unwrap();
     assert!(guard.is_valid());
-    assert!(matches!(mutex.try_lock(), Err(LockError::Contended { .. })));
+    assert_matches!(mutex.try_lock(), Err(LockError::Contended { .. }));
     let refused = mutex.try_run(|_| Ok::<_, ()>(())).unwrap_err();
     assert!(refused.is_contended());
     let token = guard.fencing_token();
@@ -62,20 +63,14 @@ fn async_api_reports_a_missing_tokio_runtime() {
     let home = Runtime::new().unwrap();
     let mutex = home.block_on(client(&cluster)).mutex(KEY).unwrap();
     let refused = block_on(mutex.lock());
-    assert!(
-        matches!(
-            refused,
-            Err(LockError::Invalid(SettingsError::Runtime { .. }))
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        Err(LockError::Invalid(SettingsError::Runtime { .. }))
     );
     let guard = home.block_on(mutex.lock()).unwrap();
     let refused = block_on(guard.extend(LONG));
-    assert!(
-        matches!(
-            refused,
-            Err(ExtendError::Invalid(SettingsError::Runtime { .. }))
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        Err(ExtendError::Invalid(SettingsError::Runtime { .. }))
     );
 }

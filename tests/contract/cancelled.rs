@@ -1,6 +1,7 @@
 //! Waiters that are cancelled at any point, or whose settings cannot be met. The next waiter gets
 //! the lock immediately.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::{Clients, Link, Linked, LocalCluster};
@@ -135,7 +136,7 @@ async fn a_first_waiter_with_unsatisfiable_options_does_not_block_others() {
         for demanding in [first, second] {
             // The reason is that of its last attempt, which may have found the other waiter's key.
             let error = demanding.await.unwrap().unwrap_err();
-            assert!(matches!(error, LockError::Timeout { .. }), "{error}");
+            assert_matches!(error, LockError::Timeout { .. });
         }
     }
     ends_empty(&cluster).await;

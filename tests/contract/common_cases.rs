@@ -1,6 +1,7 @@
 //! Guarantees that hold in every topology and for every kind of lock, as long as a quorum is
 //! available.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
@@ -159,10 +160,7 @@ async fn keys_of_a_too_late_attempt_do_not_block_the_next_attempt(world: World) 
     let late = mutex.clone().min_validity(valid - Duration::from_micros(1));
     for round in 0..50 {
         let error = late.try_lock().await.unwrap_err();
-        assert!(
-            matches!(error, LockError::TooLate { .. }),
-            "round {round}: {error}"
-        );
+        assert_matches!(error, LockError::TooLate { .. }, "round {round}: {error}");
         let next = mutex.try_lock().await;
         assert!(next.is_ok(), "round {round}: {next:?}");
     }
@@ -185,17 +183,14 @@ async fn a_deleted_key_is_restored_and_overwritten_keys_are_reported_as_a_loss(w
     assert!(guard.is_valid());
     world.plant_everywhere("job");
     let loss = lost(&guard).await;
-    assert!(matches!(loss, Loss::Denied { .. }), "{loss}");
+    assert_matches!(loss, Loss::Denied { .. });
     drop((guard, redlock));
     world.ends_with_keys(&["job"]).await;
 }
 
 async fn is_lost(guard: &Guard) {
     let extended = guard.extend(LONG).await;
-    assert!(
-        matches!(extended, Err(ExtendError::Lost { .. })),
-        "{extended:?}"
-    );
+    assert_matches!(extended, Err(ExtendError::Lost { .. }));
     assert!(!guard.is_valid() && guard.remaining().is_zero());
 }
 
@@ -345,14 +340,8 @@ async fn max_wait_is_respected_and_the_error_has_the_cause(world: World) {
         waited >= max_wait && waited < max_wait + SLACK,
         "{waited:?}"
     );
-    assert!(
-        matches!(&error, LockError::Timeout { max_wait: said, .. } if *said == max_wait),
-        "{error:?}"
-    );
-    assert!(
-        matches!(error.reason(), LockError::Contended { .. }),
-        "{error}"
-    );
+    assert_matches!(&error, LockError::Timeout { max_wait: said, .. } if *said == max_wait);
+    assert_matches!(error.reason(), LockError::Contended { .. }, "{error}");
     assert!(error.votes().unwrap().denials().count() > 0, "{error}");
     give_back(guard).await;
     world.ends_without_keys().await;

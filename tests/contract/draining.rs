@@ -1,5 +1,6 @@
 //! Draining and background campaigns on real servers. The simulation tests their timing.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::{Drained, LockError, Loss};
@@ -47,7 +48,7 @@ fn a_lock_abandoned_by_a_drain_timeout_keeps_its_key_after_shutdown() {
         let drained = redlock.drain(Duration::ZERO).await;
         let abandoned = vec![KEY.to_owned()];
         assert_eq!(drained, Drained::TimedOut { abandoned });
-        assert!(matches!(guard.lost().await, Loss::ShutDown { .. }));
+        assert_matches!(guard.lost().await, Loss::ShutDown { .. });
         let token = guard.token().to_owned();
         drop(guard);
         redlock.shutdown().await;

@@ -1,6 +1,7 @@
 //! Hosted services and servers that cannot be installed, as [`crate::emulation`] imitates them.
 //! Each profile follows the documentation, the source code or a published `INFO` of its server.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::{
@@ -71,10 +72,7 @@ async fn refusal(builder: RedlockBuilder) -> NodeFailure {
 /// setting.
 async fn needs_the_setting(server: &Emulated, reason: &str) {
     let failure = refusal(builder_of([&server.url])).await;
-    assert!(
-        matches!(&failure, NodeFailure::MayLoseWrites { detail } if detail.contains(reason)),
-        "{failure}"
-    );
+    assert_matches!(&failure, NodeFailure::MayLoseWrites { detail } if detail.contains(reason));
     assert!(failure.advice().contains(SETTING), "{}", failure.advice());
 }
 
@@ -129,7 +127,7 @@ async fn elasticache_serverless_works_only_if_lost_writes_and_eviction_are_allow
     let server = Emulated::start(ELASTICACHE_SERVERLESS).await;
     needs_the_setting(&server, "master_replid").await;
     let failure = refusal(allowing(&server)).await;
-    assert!(matches!(failure, NodeFailure::MayEvict { .. }), "{failure}");
+    assert_matches!(failure, NodeFailure::MayEvict { .. });
     works(&server, allowing(&server).dangerous_allow_eviction()).await;
 }
 
@@ -203,10 +201,7 @@ async fn no_setting_overrides_a_failed_compatibility_test() {
         let server = Emulated::start(profile).await;
         needs_the_setting(&server, "master_replid").await;
         let failure = refusal(allowing(&server).dangerous_allow_eviction()).await;
-        assert!(
-            matches!(&failure, NodeFailure::Refused { detail } if detail.contains(reason)),
-            "{reason}: {failure}"
-        );
+        assert_matches!(&failure, NodeFailure::Refused { detail } if detail.contains(reason), "{reason}: {failure}");
     }
 }
 
@@ -238,10 +233,7 @@ async fn two_urls_with_one_record_id_get_one_vote() {
     }
     let both = builder_of([&original.url, &clone.url]).dangerous_allow_lost_writes(true);
     let failure = refusal(both).await;
-    assert!(
-        matches!(failure, NodeFailure::Duplicate { .. }),
-        "{failure}"
-    );
+    assert_matches!(failure, NodeFailure::Duplicate { .. });
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
 //! Nodes that crash, hang and recover.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::{Data, LocalCluster};
@@ -85,10 +86,7 @@ async fn a_wait_with_all_nodes_dead_times_out_or_succeeds_when_they_return() {
         waited >= max_wait && waited < max_wait + SLACK,
         "{waited:?}"
     );
-    assert!(
-        matches!(error.reason(), LockError::NoQuorum { .. }),
-        "{error}"
-    );
+    assert_matches!(error.reason(), LockError::NoQuorum { .. }, "{error}");
     assert_eq!(failed(error.votes().unwrap()), [0, 1, 2], "{error}");
 
     // A longer wait outlasts the outage.

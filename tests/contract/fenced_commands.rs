@@ -1,5 +1,6 @@
 //! Fenced commands on data in a real Redis server.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -153,7 +154,7 @@ async fn a_failing_command_keeps_the_earlier_ones_and_stops_the_later_ones() {
 
     let huge = Cmd::incr("huge", (1_i64 << 53) + 1);
     let rounded = fenced.query_async::<i64>(&huge, &mut connection).await;
-    assert!(matches!(rounded, Err(FencedError::Redis(_))), "{rounded:?}");
+    assert_matches!(rounded, Err(FencedError::Redis(_)));
 }
 
 #[tokio::test]
@@ -166,7 +167,7 @@ async fn a_fencing_stamp_never_overwrites_data_and_expires_only_on_request() {
     for key in [BALANCE, "hash", LOCK] {
         let fenced = guard.fenced(key).unwrap();
         let refused = fenced.query_async::<()>(&ping, &mut connection).await;
-        assert!(matches!(refused, Err(FencedError::NotAStamp { .. })));
+        assert_matches!(refused, Err(FencedError::NotAStamp { .. }));
     }
     assert_eq!(value(&server, 0, BALANCE).as_deref(), Some("100"));
 
@@ -205,7 +206,7 @@ async fn guards_and_commands_that_cannot_be_fenced_are_refused_before_anything_i
         (fenced.clone().stamp_expiry(Duration::MAX), cmd("PING")),
     ] {
         let refused = fenced.query_async::<()>(&command, &mut connection).await;
-        assert!(matches!(refused, Err(FencedError::Invalid(_))));
+        assert_matches!(refused, Err(FencedError::Invalid(_)));
     }
     assert_eq!(value(&server, 0, STAMP), None);
     let longest = push(7_900);

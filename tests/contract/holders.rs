@@ -1,5 +1,6 @@
 //! How a lock's holder is reported to other clients. Each test is a regression test.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::Data;
@@ -129,7 +130,7 @@ async fn inspect_uses_the_quorum_of_the_locking_clients_instead_of_its_own() {
         (state("job").await, state("free").await)
     };
     let (job, free) = inspect(&urls, 3).await;
-    assert!(matches!(job, LockState::Held(_)), "{job:?}");
+    assert_matches!(job, LockState::Held(_));
     assert_eq!(free, LockState::NotHeld);
     let unknown = LockState::Unknown;
     let two = inspect(&urls[..2], 2).await;
@@ -149,7 +150,7 @@ async fn holder_and_leader_queries_await_a_slow_node_only_if_its_reply_decides()
     all_replied(&redlock).await;
     cluster.pause(2).unwrap();
     let asking = async {
-        assert!(matches!(led.leader().await, LeaderState::Leads(_)));
+        assert_matches!(led.leader().await, LeaderState::Leads(_));
         assert_eq!(vacant.leader().await, LeaderState::Vacant);
         let holder = redlock.holder("led").await.unwrap().unwrap();
         assert_eq!(holder.token(), Some(leadership.token()));
@@ -164,7 +165,7 @@ async fn holder_and_leader_queries_await_a_slow_node_only_if_its_reply_decides()
         cluster.resume(2).unwrap();
     };
     let (leader, holder, ()) = tokio::join!(led.leader(), redlock.holder("led"), resuming);
-    assert!(matches!(leader, LeaderState::Leads(_)), "{leader}");
+    assert_matches!(leader, LeaderState::Leads(_));
     assert_eq!(holder.unwrap().unwrap().token(), Some(leadership.token()));
 }
 
@@ -198,7 +199,7 @@ fn a_leader_watch_in_unknown_state_returns_after_its_runtime_ends() {
     let _leader = home.block_on(election.campaign()).unwrap();
     let mut watch = election.watch();
     let leads = guest.block_on(watch.next_state());
-    assert!(matches!(leads, LeaderState::Leads(_)), "{leads:?}");
+    assert_matches!(leads, LeaderState::Leads(_));
     cluster.kill(0).unwrap();
     cluster.kill(1).unwrap();
     assert_eq!(guest.block_on(watch.next_state()), LeaderState::Unknown);

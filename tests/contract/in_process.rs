@@ -1,6 +1,7 @@
 //! The in-process cluster, on which services test their own logic. Time is paused, so no test
 //! waits. `fake_parity.rs` tests the behaviour that it shares with real servers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,11 +20,12 @@ async fn injected_faults_cause_contention_lock_loss_and_no_quorum() {
     cluster.remove(KEY);
     let guard = mutex.lock().await.unwrap();
     cluster.remove(KEY);
-    assert!(matches!(guard.lost().await, Loss::Denied { .. }));
+    assert_matches!(guard.lost().await, Loss::Denied { .. });
 
     cluster.delay(Duration::from_secs(1));
-    assert!(
-        matches!(mutex.try_lock().await, Err(LockError::NoQuorum { .. })),
+    assert_matches!(
+        mutex.try_lock().await,
+        Err(LockError::NoQuorum { .. }),
         "nodes have 250 ms to answer"
     );
     cluster.delay(Duration::ZERO);
@@ -31,12 +33,9 @@ async fn injected_faults_cause_contention_lock_loss_and_no_quorum() {
 
     let guard = mutex.lock().await.unwrap();
     cluster.cut_off();
-    assert!(matches!(guard.lost().await, Loss::Expired { .. }));
+    assert_matches!(guard.lost().await, Loss::Expired { .. });
     assert!(!redlock.has_quorum());
-    assert!(matches!(
-        mutex.try_lock().await,
-        Err(LockError::NoQuorum { .. })
-    ));
+    assert_matches!(mutex.try_lock().await, Err(LockError::NoQuorum { .. }));
     cluster.reconnect();
     drop(mutex.lock().await.unwrap());
 }
@@ -106,7 +105,7 @@ fn testing_helpers_construct_errors_losses_and_fencing_tokens() {
         "no quorum for \"job\": 2 of 3 nodes must answer (a: unreachable: connection refused; b: unreachable: \
          connection refused; c: unreachable: connection refused)"
     );
-    assert!(matches!(expired(KEY), Loss::Expired { resource, .. } if resource == KEY));
+    assert_matches!(expired(KEY), Loss::Expired { resource, .. } if resource == KEY);
     assert!(fencing_token(8) > fencing_token(7));
 }
 
@@ -189,7 +188,7 @@ async fn remove_ends_all_permits_of_a_semaphore() {
     cluster.remove(KEY);
     tokio::time::sleep(Duration::from_secs(10)).await;
     for permit in permits {
-        assert!(matches!(permit.unwrap().check(), Err(Loss::Denied { .. })));
+        assert_matches!(permit.unwrap().check(), Err(Loss::Denied { .. }));
     }
 }
 

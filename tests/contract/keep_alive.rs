@@ -1,5 +1,6 @@
 //! Automatically renewed leases, and the ways in which their holders learn of a loss.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::{Data, LocalCluster};
@@ -182,7 +183,7 @@ async fn leave_fails_for_a_removed_lock() {
         }
         everywhere(&cluster, &["DEL", KEY]);
         let left = guard.leave(at_least).await;
-        assert!(matches!(left, Err(ExtendError::Lost { .. })), "{left:?}");
+        assert_matches!(left, Err(ExtendError::Lost { .. }));
     }
 }
 
@@ -207,10 +208,7 @@ async fn run_cancels_its_body_and_reports_a_loss_if_the_body_blocks_past_the_dea
             Ok::<_, ()>(())
         })
         .await;
-    assert!(
-        matches!(lost, Err(RunError::Lost(Loss::Expired { .. }))),
-        "{lost:?}"
-    );
+    assert_matches!(lost, Err(RunError::Lost(Loss::Expired { .. })));
     assert_eq!(steps, 1);
     let finished = mutex
         .run(async |_| {
@@ -218,8 +216,9 @@ async fn run_cancels_its_body_and_reports_a_loss_if_the_body_blocks_past_the_dea
             Ok::<_, ()>(())
         })
         .await;
-    assert!(
-        matches!(finished, Err(RunError::Lost(Loss::Expired { .. }))),
+    assert_matches!(
+        finished,
+        Err(RunError::Lost(Loss::Expired { .. })),
         "not under the lock: {finished:?}"
     );
 }

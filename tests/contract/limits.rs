@@ -1,5 +1,6 @@
 //! The bounds of every setting, and client shutdown.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -32,7 +33,7 @@ async fn the_ttl_on_the_nodes_is_the_one_asked_for() {
     );
     for ttl in [Duration::ZERO, LONG * 3, Duration::MAX] {
         let error = guard.extend(ttl).await.unwrap_err();
-        assert!(matches!(error, ExtendError::Invalid(_)), "{error}");
+        assert_matches!(error, ExtendError::Invalid(_));
     }
 }
 
@@ -133,7 +134,7 @@ async fn shutdown_awaits_releases_keeps_held_keys_and_refuses_new_locks() {
     ] {
         assert_eq!(refused.unwrap_err(), LockError::ShutDown);
     }
-    assert!(matches!(lost(&guard).await, Loss::ShutDown { .. }));
+    assert_matches!(lost(&guard).await, Loss::ShutDown { .. });
     assert!(!guard.is_valid());
     assert_eq!(guard.release().await, Ok(Released::AlreadyExpired));
     no_keys(&cluster).await;

@@ -1,5 +1,7 @@
 //! Many locks at once.
 
+use std::assert_matches;
+
 use futures::future::try_join_all;
 
 use crate::support::{client, give_back, servers, try_lock};
@@ -39,10 +41,7 @@ async fn the_fencing_tokens_of_a_busy_client_are_in_a_skip_list() {
         give_back(try_lock(&redlock, "job").await.unwrap()).await;
     }
     let encoding = cluster.command(0, &["OBJECT", "ENCODING", FENCES]).unwrap();
-    assert!(
-        matches!(encoding.text(), Some("skiplist" | "btree")),
-        "{encoding:?}"
-    );
+    assert_matches!(encoding.text(), Some("skiplist" | "btree"), "{encoding:?}");
     assert_eq!(
         cluster.command(0, &["ZCARD", FENCES]).unwrap().int(),
         Some(1)

@@ -1,5 +1,6 @@
 //! Locks with an owner label of their own.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::InProcessCluster;
@@ -35,7 +36,7 @@ async fn every_kind_of_lock_shows_its_own_label() {
     let election = redlock.election("leader").unwrap().owner(USER);
     let _leadership = election.campaign().await.unwrap();
     let state = election.leader().await;
-    assert!(matches!(state, LeaderState::Leads(it) if it.value() == USER));
+    assert_matches!(state, LeaderState::Leads(it) if it.value() == USER);
 }
 
 #[tokio::test(start_paused = true)]

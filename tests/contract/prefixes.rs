@@ -2,6 +2,7 @@
 //! prefix comes from the settings or is part of the name, there is one lock, one sequence of tokens and one
 //! queue.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::LocalCluster;
@@ -120,7 +121,7 @@ async fn reserved_names_are_rejected_under_any_prefix_and_lookalikes_are_harmles
             redlock.inspect(name).await.unwrap_err(),
             redlock.dangerous_break(name).await.unwrap_err(),
         ] {
-            assert!(matches!(error, SettingsError::Resource { .. }), "{error}");
+            assert_matches!(error, SettingsError::Resource { .. });
         }
     }
 }
@@ -167,8 +168,9 @@ async fn an_acl_user_needs_access_to_its_prefix_and_to_the_shared_keys() {
     let narrow = settings.connect().await.unwrap();
     no_quorum(try_lock(&narrow, KEY).await);
     for node in narrow.nodes() {
-        assert!(
-            matches!(node.failure(), Some(NodeFailure::Permission { .. })),
+        assert_matches!(
+            node.failure(),
+            Some(NodeFailure::Permission { .. }),
             "{node:?}"
         );
     }

@@ -1,6 +1,7 @@
 //! The renewer, the task that renews a client's leases: when it starts and stops, and what it
 //! needs.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -152,7 +153,7 @@ async fn a_loss_found_by_an_extension_is_reported_at_once() {
         extended = guard.extend(LONG) => panic!("{extended:?}"),
         () = tokio::time::sleep(SLACK) => panic!("the loss was not reported"),
     }
-    assert!(matches!(lost(&guard).await, Loss::Denied { .. }));
+    assert_matches!(lost(&guard).await, Loss::Denied { .. });
 }
 
 /// A loss includes the reasons of the nodes that did not renew, not only the fact.
@@ -169,8 +170,9 @@ async fn a_loss_includes_the_node_replies() {
         panic!("{loss}")
     };
     let votes: Vec<_> = votes.iter().map(|(_, vote)| vote).collect();
-    assert!(
-        matches!(votes[1], NodeVote::Unknown(NodeFailure::Refused { .. })),
+    assert_matches!(
+        votes[1],
+        NodeVote::Unknown(NodeFailure::Refused { .. }),
         "{loss}"
     );
     assert_eq!(votes[2], &NodeVote::Granted, "{loss}");

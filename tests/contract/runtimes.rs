@@ -2,6 +2,7 @@
 //! in several `#[tokio::test]`s. The connections and the renewer live in the first runtime, and end
 //! with it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::executor::block_on;
@@ -72,13 +73,10 @@ fn runtime_shutdown_ends_leases_and_notifies_holders() {
     drop(home);
     ends(&guest, "the token", token.cancelled());
     let (loss, watched) = ends(&guest, "lost", losing).unwrap();
-    assert!(matches!(loss, Loss::RuntimeEnded { .. }), "{loss}");
+    assert_matches!(loss, Loss::RuntimeEnded { .. });
     assert!(loss.to_string().contains(ADVICE), "{loss}");
     let ended = ends(&guest, "run", run).unwrap();
-    assert!(
-        matches!(ended, Err(RunError::Lost(Loss::RuntimeEnded { .. }))),
-        "{ended:?}"
-    );
+    assert_matches!(ended, Err(RunError::Lost(Loss::RuntimeEnded { .. })));
     assert!(!watched.is_valid() && !notified.is_valid());
     assert_eq!(redlock.stats().lost.runtime_ended, 3);
     assert_eq!(redlock.stats().leases_held, 0);
@@ -98,7 +96,7 @@ fn expiry_is_reported_while_the_client_runtime_is_blocked() {
     let guard = home.block_on(short()).unwrap();
     let guest = runtime();
     let loss = ends(&guest, "lost", guard.lost());
-    assert!(matches!(loss, Loss::Expired { .. }), "{loss}");
+    assert_matches!(loss, Loss::Expired { .. });
     let guard = home.block_on(short()).unwrap();
     // A future that moves to another runtime takes its timer along.
     let mut lost = Box::pin(guard.lost());
@@ -106,7 +104,7 @@ fn expiry_is_reported_while_the_client_runtime_is_blocked() {
     let polled = first.block_on(async { futures::poll!(&mut lost) });
     assert!(polled.is_pending());
     drop(first);
-    assert!(matches!(ends(&guest, "lost", lost), Loss::Expired { .. }));
+    assert_matches!(ends(&guest, "lost", lost), Loss::Expired { .. });
 }
 
 /// The runtime is idle, like that of a serverless function between two calls. The bug: from then on
@@ -304,7 +302,7 @@ fn a_guard_that_outlives_its_runtime_reports_the_loss_and_keeps_others_out() {
         let redlock = home.block_on(client(&cluster));
         let guard = hold(&home, &redlock, name);
         drop(home);
-        assert!(matches!(guard.check(), Err(Loss::RuntimeEnded { .. })));
+        assert_matches!(guard.check(), Err(Loss::RuntimeEnded { .. }));
         let waiting = other.try_lock(name).max_wait(NODE_TIMEOUT / 2);
         contended(guest.block_on(waiting));
     }
@@ -416,7 +414,7 @@ fn locks_are_released_on_threads_without_a_runtime() {
     block_on(async { give_back(writer.downgrade().await).await });
     let lock = redlock.token_lock(KEY).unwrap();
     let token = guest.block_on(lock.take("step 1", LONG)).unwrap().token;
-    assert!(matches!(block_on(lock.holder()), LockState::Held(_)));
+    assert_matches!(block_on(lock.holder()), LockState::Held(_));
     assert_eq!(block_on(lock.release(&token)), Ok(Released::InTime));
     let released = block_on(lock.release_of_value("step 1"));
     assert_eq!(released, Ok(Released::AlreadyExpired));

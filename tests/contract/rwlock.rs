@@ -1,5 +1,6 @@
 //! Readers and writers.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -137,10 +138,7 @@ async fn a_lock_downgraded_on_a_late_granting_node_stays_valid_after_one_denial(
     }
     // The first node denies, and the others are silent.
     let denied = reader.extend(LONG).await;
-    assert!(
-        matches!(denied, Err(ExtendError::NoQuorum { .. })),
-        "{denied:?}"
-    );
+    assert_matches!(denied, Err(ExtendError::NoQuorum { .. }));
     assert!(reader.is_valid());
     for node in 1..3 {
         cluster.resume(node).unwrap();

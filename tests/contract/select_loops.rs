@@ -1,6 +1,7 @@
 //! The futures that wait for an event, as branches of a busy `select!` loop. Such a loop cancels
 //! its call before the nodes can reply, and then makes a new one.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -84,7 +85,7 @@ async fn wait_for_event(
             assert_eq!(watch.next_state().await, LeaderState::Vacant);
             let waiting = in_loop(patience, async || watch.next_state().await);
             let (state, _leadership) = tokio::join!(waiting, elect);
-            assert!(matches!(state, LeaderState::Leads(_)), "{state}");
+            assert_matches!(state, LeaderState::Leads(_));
         }
         Call::TermChanged => {
             let predecessor = election.campaign().await.unwrap();

@@ -1,5 +1,6 @@
 //! Tests of the features for services: helper tasks, periodic work, and health checks.
 
+use std::assert_matches;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ async fn a_lease_handle_observes_the_lock_without_holding_it() {
     let guard = hold(&redlock).await;
     let lease = guard.lease();
     redlock.shutdown().await;
-    assert!(matches!(lease.lost().await, Some(Loss::ShutDown { .. })));
+    assert_matches!(lease.lost().await, Some(Loss::ShutDown { .. }));
     drop((guard, redlock));
     assert_eq!(lease.lost().await, None);
     eventually(SLACK, "the client has ended", || tasks() == 0).await;
@@ -48,7 +49,7 @@ async fn cancelling_a_cancellation_token_does_not_affect_the_guard() {
     let guard = lock.keep_alive(false).await.unwrap();
     guard.cancellation_token().cancel();
     assert!(!guard.cancellation_token().is_cancelled());
-    assert!(matches!(lost(&guard).await, Loss::Expired { .. }));
+    assert_matches!(lost(&guard).await, Loss::Expired { .. });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,10 +79,7 @@ async fn leave_keeps_the_lock_for_the_given_time_then_frees_it() {
     next.leave(Duration::ZERO).await.unwrap();
     no_keys(&cluster).await;
     let too_long = lock().await.unwrap().leave(Duration::MAX).await;
-    assert!(
-        matches!(too_long, Err(ExtendError::Invalid(_))),
-        "{too_long:?}"
-    );
+    assert_matches!(too_long, Err(ExtendError::Invalid(_)));
     no_keys(&cluster).await;
 }
 

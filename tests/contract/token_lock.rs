@@ -1,5 +1,6 @@
 //! Locks that are owned by any caller that has their token.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::testing::{Data, Durability, LocalCluster};
@@ -52,10 +53,7 @@ async fn a_released_token_restored_from_snapshots_cannot_extend() {
         }
     };
     let extended = tokio::time::timeout(SLACK, extended).await.unwrap();
-    assert!(
-        matches!(extended, Err(ExtendError::Lost { .. })),
-        "{extended:?}"
-    );
+    assert_matches!(extended, Err(ExtendError::Lost { .. }));
 }
 
 #[tokio::test]
@@ -95,10 +93,10 @@ async fn another_client_can_extend_shorten_and_release_a_lock_with_its_token() {
     for released in [Released::InTime, Released::AlreadyExpired] {
         assert_eq!(lock.release(&taken.token).await, Ok(released));
     }
-    assert!(matches!(
+    assert_matches!(
         lock.extend(&taken.token, LONG).await,
         Err(ExtendError::Lost { .. })
-    ));
+    );
     assert_eq!(lock.holder().await, LockState::NotHeld);
     give_back(try_lock(&other, KEY).await.unwrap()).await;
 }
@@ -128,10 +126,7 @@ async fn extend_reports_no_quorum_if_a_silent_node_may_still_have_the_deciding_k
     run(&cluster, 1, &["DEL", KEY]);
     cluster.pause(2).unwrap();
     let extended = lock.extend(&token, LONG).await;
-    assert!(
-        matches!(extended, Err(ExtendError::NoQuorum { .. })),
-        "{extended:?}"
-    );
+    assert_matches!(extended, Err(ExtendError::NoQuorum { .. }));
     assert!(lock.release(&token).await.is_err());
 }
 
@@ -149,10 +144,7 @@ async fn extend_reports_a_loss_if_a_majority_lacks_the_key_while_a_node_is_down(
         run(&cluster, node, &["DEL", KEY]);
     }
     let extended = lock.extend(&token, LONG).await;
-    assert!(
-        matches!(extended, Err(ExtendError::Lost { .. })),
-        "{extended:?}"
-    );
+    assert_matches!(extended, Err(ExtendError::Lost { .. }));
     assert_eq!(lock.release(&token).await, Ok(Released::AlreadyExpired));
 }
 
@@ -166,7 +158,7 @@ async fn take_retries_and_reports_no_quorum_when_minority_keys_split_the_vote() 
     plant(&cluster, 0, KEY);
     run(&cluster, 1, &["SET", KEY, "another"]);
     let error = lock.take("me", LONG).await.unwrap_err();
-    assert!(matches!(error, LockError::NoQuorum { .. }), "{error}");
+    assert_matches!(error, LockError::NoQuorum { .. });
     redlock.shutdown().await;
 
     let redlock = client(&cluster).await;
@@ -192,7 +184,7 @@ async fn the_holder_is_unknown_and_release_fails_if_a_majority_does_not_reply() 
     for node in [0, 1] {
         cluster.kill(node).unwrap();
     }
-    assert!(matches!(lock.holder().await, LockState::Held(_)));
+    assert_matches!(lock.holder().await, LockState::Held(_));
     cluster.pause(2).unwrap();
     let lock = hasty.token_lock(KEY).unwrap();
     assert_eq!(lock.holder().await, LockState::Unknown);
@@ -259,16 +251,10 @@ async fn a_release_by_value_is_retried_on_nodes_that_were_down() {
         node_down(&redlock, node).await;
     }
     let released = lock.release_of_value("me").await;
-    assert!(
-        matches!(released, Err(ReleaseError::Unconfirmed { .. })),
-        "{released:?}"
-    );
+    assert_matches!(released, Err(ReleaseError::Unconfirmed { .. }));
     // No node can name the token any more.
     let again = lock.release_of_value("me").await;
-    assert!(
-        matches!(again, Err(ReleaseError::UnknownToken { .. })),
-        "{again:?}"
-    );
+    assert_matches!(again, Err(ReleaseError::UnknownToken { .. }));
     for node in [1, 2] {
         cluster.restart(node, Data::Kept).unwrap();
         assert!(!pttl(&cluster, node, KEY).is_zero(), "the key is back");

@@ -1,5 +1,7 @@
 //! The kinds of URL that redis-rs accepts, against real servers.
 
+use std::assert_matches;
+
 use redlock_quorum::testing::LocalCluster;
 use redlock_quorum::{LockError, NodeFailure};
 
@@ -23,10 +25,7 @@ async fn clients_on_a_unix_socket_and_on_tcp_exclude_each_other() {
     let remote = client_of([cluster.url(0).replace("redis:", "valkey:") + "/2"]).await;
     let guard = local.lock(KEY).await.unwrap();
     let denied = try_lock(&remote, KEY).await;
-    assert!(
-        matches!(denied, Err(LockError::Contended { .. })),
-        "{denied:?}"
-    );
+    assert_matches!(denied, Err(LockError::Contended { .. }));
     give_back(guard).await;
     give_back(remote.lock(KEY).await.unwrap()).await;
 

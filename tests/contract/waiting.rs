@@ -1,5 +1,6 @@
 //! FIFO waiting: waiters do not poll, no waiter is lost, and no key is left behind.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -220,8 +221,9 @@ async fn queue_time_counts_toward_max_wait_and_the_error_has_the_cause() {
     let max_wait = Duration::from_millis(200);
     let error = redlock.lock(KEY).max_wait(max_wait).await.unwrap_err();
     assert!(started.elapsed() >= max_wait && started.elapsed() < SLACK);
-    assert!(
-        matches!(error.reason(), LockError::Contended { .. }),
+    assert_matches!(
+        error.reason(),
+        LockError::Contended { .. },
         "what the first has heard: {error}"
     );
     give_back(guard).await;

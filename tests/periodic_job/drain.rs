@@ -1,5 +1,6 @@
 //! A replica that drains while it starts a tick.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use redlock_quorum::TickOutcome::{AlreadyClaimed, Ran};
@@ -153,7 +154,7 @@ async fn a_drain_does_not_wait_for_a_claim_during_an_outage() {
         sleep(SECOND * 5).await;
         timeout(SECOND, redlock.drain(DRAIN_TIMEOUT)).await
     });
-    assert!(matches!(result, Err(TickError::NotClaimed(_))));
+    assert_matches!(result, Err(TickError::NotClaimed(_)));
     assert_eq!(drained, Ok(Drained::InTime));
 }
 

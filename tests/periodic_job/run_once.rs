@@ -1,6 +1,7 @@
 //! One tick. Replicas of one cluster share a clock, so a test shifts the lateness that a replica
 //! accepts to stand for a clock that is behind.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -144,10 +145,7 @@ async fn a_tick_that_is_too_old_before_or_after_the_attempt_is_skipped() {
     let almost = cluster.now() - SECOND * 30 + SECOND / 4;
     for tick in [almost, almost - SECOND, UNIX_EPOCH - SECOND] {
         let result = run(&job, tick).await;
-        assert!(
-            matches!(result, Err(TickError::TooLate { .. })),
-            "{result:?}"
-        );
+        assert_matches!(result, Err(TickError::TooLate { .. }));
     }
 }
 
@@ -215,7 +213,7 @@ async fn a_lost_lock_cancels_the_run() {
         sleep(SECOND).await;
         cluster.remove(JOB);
     });
-    assert!(matches!(result, Err(TickError::Lost(Loss::Denied { .. }))));
+    assert_matches!(result, Err(TickError::Lost(Loss::Denied { .. })));
     assert_eq!((work.started.get(), work.finished.get()), (1, 0));
 }
 
@@ -258,7 +256,7 @@ async fn bad_options_get_an_error_before_any_tick_is_claimed() {
         (job().ttl(SECOND * 60), "ttl"),
     ] {
         let error = schedule_error(bad.clone(), SECOND);
-        assert!(matches!(error, LockError::Invalid(_)), "{error}");
+        assert_matches!(error, LockError::Invalid(_));
         assert!(error.to_string().contains(name), "{error}");
         assert_eq!(run(&bad, tick).await, Err(TickError::NotClaimed(error)));
     }

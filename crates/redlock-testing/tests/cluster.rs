@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -59,10 +60,10 @@ fn a_restart_keeps_or_loses_data_as_requested() {
     cluster.kill(1).unwrap();
     assert_eq!(cluster.state(1), NodeState::Stopped);
     assert_eq!(cluster.pid(1), None);
-    assert!(matches!(
+    assert_matches!(
         cluster.command(1, &["PING"]),
         Err(ClusterError::Unreachable { node: 1, .. })
-    ));
+    );
 
     cluster.restart(1, Data::Kept).unwrap();
     assert_eq!(get(&cluster, 1, "key"), Reply::Bulk("1".into()));
@@ -78,7 +79,7 @@ fn a_restart_keeps_or_loses_data_as_requested() {
 fn a_restart_from_a_backup_loses_the_later_writes() {
     let cluster = LocalCluster::start(1).unwrap();
     let without_backup = cluster.restart_from_backup(0);
-    assert!(matches!(without_backup, Err(ClusterError::System { .. })));
+    assert_matches!(without_backup, Err(ClusterError::System { .. }));
     cluster.restart(0, Data::Kept).unwrap();
 
     for value in ["first", "second"] {
@@ -107,10 +108,10 @@ fn a_paused_node_answers_after_it_is_resumed() {
     let cluster = LocalCluster::start(2).unwrap();
     cluster.pause(0).unwrap();
     assert_eq!(cluster.state(0), NodeState::Paused);
-    assert!(matches!(
+    assert_matches!(
         cluster.command(0, &["PING"]),
         Err(ClusterError::NoAnswer { node: 0, .. })
-    ));
+    );
     assert_eq!(get(&cluster, 1, "key"), Reply::Nil);
 
     cluster.resume(0).unwrap();
@@ -131,13 +132,13 @@ fn pause_and_kill_are_idempotent_but_a_stopped_node_cannot_be_paused_or_resumed(
         text.contains("node 0 is stopped") && text.contains("restart it first"),
         "{text}"
     );
-    assert!(matches!(
+    assert_matches!(
         cluster.resume(0),
         Err(ClusterError::WrongState {
             state: NodeState::Stopped,
             ..
         })
-    ));
+    );
     cluster.restart(0, Data::Kept).unwrap();
     cluster.pause(0).unwrap();
     cluster.restart(0, Data::Kept).unwrap();
@@ -148,10 +149,10 @@ fn pause_and_kill_are_idempotent_but_a_stopped_node_cannot_be_paused_or_resumed(
 fn a_node_that_exits_is_reported_as_stopped() {
     let cluster = LocalCluster::start(1).unwrap();
     let pid = cluster.pid(0).unwrap();
-    assert!(matches!(
+    assert_matches!(
         cluster.command(0, &["SHUTDOWN", "NOSAVE"]),
         Err(ClusterError::Unreachable { .. })
-    ));
+    );
     eventually("the node has ended", || {
         cluster.state(0) == NodeState::Stopped
     });
@@ -166,7 +167,7 @@ fn an_unknown_directive_fails_the_start_with_an_error_that_names_it() {
         .directive("no-such-directive", "1")
         .start()
         .unwrap_err();
-    assert!(matches!(error, ClusterError::StartFailed { node: 0, .. }));
+    assert_matches!(error, ClusterError::StartFailed { node: 0, .. });
     let text = error.to_string();
     assert!(
         text.contains("no-such-directive") && text.contains("exit status"),

@@ -10,6 +10,7 @@
     )
 )]
 
+use std::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt as _;
@@ -117,10 +118,7 @@ fn an_unsupported_nemesis_is_refused_with_a_reason() {
         remote.apply(0, &nemesis).unwrap_err();
         if let Err(expected) = of_local {
             let error = cluster.apply(0, &nemesis).unwrap_err();
-            assert!(
-                matches!(error, NemesisError::Refused { reason, .. } if reason == expected),
-                "{error}"
-            );
+            assert_matches!(error, NemesisError::Refused { reason, .. } if reason == expected);
         }
     }
     assert_eq!(Nemesis::FlushAll.span(), FaultDuration::Momentary);

@@ -1,5 +1,6 @@
 //! A test as a service's own test suite may contain it.
 
+use std::assert_matches;
 use std::error::Error;
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ async fn billing_survives_two_of_five_failed_nodes_but_not_three() -> Result<(),
     // A third failed node is too many, and the error names it.
     cluster.apply(2, &paused)?;
     let error = redlock.mutex("invoice:42")?.try_lock().await.unwrap_err();
-    assert!(matches!(error, LockError::NoQuorum { .. }), "{error}");
+    assert_matches!(error, LockError::NoQuorum { .. });
 
     // The nodes recover, and locks can be acquired again.
     cluster.heal(0, &killed)?;

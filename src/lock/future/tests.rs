@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -100,7 +101,7 @@ async fn optional_returns_none_only_for_contention() {
 
     cluster.cut_off();
     let outage = redlock.try_lock("free").await.optional().unwrap_err();
-    assert!(matches!(outage, LockError::NoQuorum { .. }), "{outage}");
+    assert_matches!(outage, LockError::NoQuorum { .. });
 }
 
 /// The bug: three hosts began a job in the same moment, each got one node, and the job ran on none
@@ -122,7 +123,7 @@ async fn a_try_retries_a_split_vote_and_finds_no_quorum_if_the_split_persists() 
     // If the split vote persists, the try fails promptly.
     collide("stale", &[]);
     let refused = timeout(WAIT, redlock.try_lock("stale")).await.unwrap();
-    assert!(matches!(refused, Err(LockError::NoQuorum { .. })));
+    assert_matches!(refused, Err(LockError::NoQuorum { .. }));
 }
 
 /// The bug: a charge that ran while another client held its lock succeeded, and one whose release

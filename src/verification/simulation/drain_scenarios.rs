@@ -1,5 +1,6 @@
 //! Scenarios in which a client drains while it holds locks and waits for others.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -75,9 +76,9 @@ async fn at_the_timeout_a_lock_is_lost_and_its_keys_stay_until_they_expire() {
     let (drained, last_deadline) = join(stopping.drain(timeout), last_deadline).await;
     let abandoned = vec![KEY.to_owned()];
     assert_eq!(drained, Drained::TimedOut { abandoned });
-    assert!(matches!(guard.check(), Err(Loss::ShutDown { .. })));
+    assert_matches!(guard.check(), Err(Loss::ShutDown { .. }));
     // Neither of these releases the keys.
-    assert!(matches!(guard.finish().await, Err(LockError::Lost(_))));
+    assert_matches!(guard.finish().await, Err(LockError::Lost(_)));
     stopping.shutdown().await;
     assert_eq!(nodes_with_key(&fleet), NODES);
     drop(next.await.unwrap().unwrap());
@@ -152,7 +153,7 @@ async fn a_shutdown_ends_a_drain_and_the_leases() {
     let began = fleet.time.now();
     join(stopping.drain(LONG), stopping.shutdown()).await;
     assert!(fleet.time.now() - began < NODE_TIMEOUT + ROUND_TRIPS);
-    assert!(matches!(guard.check(), Err(Loss::ShutDown { .. })));
+    assert_matches!(guard.check(), Err(Loss::ShutDown { .. }));
 }
 
 /// A holder passes `check` and begins a step. The client shuts down during that step.

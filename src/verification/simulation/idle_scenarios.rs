@@ -1,5 +1,6 @@
 //! Scenarios that check that long-idle clients behave like busy ones.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -108,10 +109,7 @@ async fn every_client_refuses_a_node_that_begins_to_evict() {
     sleep(OBSERVATION_INTERVAL + OBSERVATION_DURATION).await;
     for redlock in &idle.clients {
         let failure = redlock.nodes()[0].failure().cloned();
-        assert!(
-            matches!(failure, Some(NodeFailure::MayEvict { .. })),
-            "{failure:?}"
-        );
+        assert_matches!(failure, Some(NodeFailure::MayEvict { .. }));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Scenarios in which a job ends, and calls `leave`, while the nodes are away.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redlock_sim::{Data, Persistence};
@@ -104,10 +105,7 @@ async fn leave_fails_and_recreates_no_key_after_a_quorum_restarts_empty() {
     let (fleet, redlock) = durable_fleet().await;
     let guard = redlock.lock("job").await.unwrap();
     let left = leave_during_outage(&fleet, guard, PERIOD, SECOND * 2, Data::Wiped).await;
-    assert!(
-        matches!(left, Err(ExtendError::NoQuorum { .. })),
-        "{left:?}"
-    );
+    assert_matches!(left, Err(ExtendError::NoQuorum { .. }));
     sleep(SECOND / 10).await;
     assert_eq!(nodes_with_key(&fleet, "job"), 1);
 }
@@ -117,10 +115,7 @@ async fn leave_reports_an_outage_that_outlasts_the_lease() {
     let (fleet, redlock) = durable_fleet().await;
     let guard = redlock.lock("job").await.unwrap();
     let left = leave_during_outage(&fleet, guard, PERIOD, SECOND * 15, Data::Kept).await;
-    assert!(
-        matches!(left, Err(ExtendError::NoQuorum { .. })),
-        "{left:?}"
-    );
+    assert_matches!(left, Err(ExtendError::NoQuorum { .. }));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Scenarios in which connections stay open, but replies are slow or never arrive.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -62,7 +63,7 @@ async fn extensions_take_effect_beside_slow_commands_of_another_application() {
             sleep(MILLISECOND * 2600).await;
             let results = join(guard.extend(SECOND * 10), lock.extend(&token, SECOND * 10)).await;
             for result in <[_; 2]>::from(results) {
-                assert!(matches!(result, Ok(()) | Err(ExtendError::NoQuorum { .. })));
+                assert_matches!(result, Ok(()) | Err(ExtendError::NoQuorum { .. }));
             }
         }
     };

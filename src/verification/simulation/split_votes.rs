@@ -1,6 +1,7 @@
 //! The oracle for acquisitions that do not wait: of simultaneous tries for a free lock on healthy
 //! nodes, exactly one wins.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -147,10 +148,7 @@ async fn a_vote_that_stays_split_finds_no_quorum_within_five_node_timeouts() {
     fleet.network.servers()[2].crash();
     let began = fleet.time.now();
     let tried = Call::Mutex.try_and_leave(&replicas[1], "job").await;
-    assert!(
-        matches!(tried, Err(LockError::NoQuorum { .. })),
-        "{tried:?}"
-    );
+    assert_matches!(tried, Err(LockError::NoQuorum { .. }));
     let node_timeout = replicas[1].coordinator.settings().node_timeout();
     assert!(fleet.time.now() - began <= node_timeout * 5);
 }

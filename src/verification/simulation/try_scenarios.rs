@@ -1,5 +1,6 @@
 //! Scenarios for the meaning and the cost of a refused try.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -101,7 +102,7 @@ async fn a_try_does_not_repeat_the_outage_that_a_waiter_has_met() {
         assert_eq!(redlock.stats().attempts.no_quorum, 1);
 
         let error = trying(&redlock).await.unwrap_err();
-        assert!(matches!(error, LockError::Contended { .. }), "{error}");
+        assert_matches!(error, LockError::Contended { .. });
         waiter.abort();
     }
 }
@@ -140,7 +141,7 @@ async fn a_key_of_another_type_is_no_holder_and_is_named_in_the_error() {
     let mutex = redlock.mutex("job").unwrap();
     for tried in join_all((0..20).map(|_| mutex.try_lock())).await {
         let error = tried.unwrap_err();
-        assert!(matches!(error, LockError::NoQuorum { .. }), "{error}");
+        assert_matches!(error, LockError::NoQuorum { .. });
         assert!(error.to_string().contains("is not a lock"), "{error}");
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -9,10 +11,7 @@ fn a_missing_compiler_is_reported() {
     ];
     for (compiler, reason) in table {
         let error = compile_clock_library_with(OsStr::new(compiler), directory.path()).unwrap_err();
-        assert!(
-            matches!(&error, ClusterError::ClocksNotAdjustable { .. }),
-            "{error}"
-        );
+        assert_matches!(&error, ClusterError::ClocksNotAdjustable { .. });
         assert!(
             error.to_string().contains(reason) && error.to_string().contains("install"),
             "{error}"

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -176,8 +177,9 @@ fn sentinel_reply_during_a_promotion_names_the_old_master() {
         ("config-epoch", "-1"),
         ("num-other-sentinels", ""),
     ] {
-        assert!(
-            matches!(parse(&[wrong]), Err(NodeFailure::Unexpected { .. })),
+        assert_matches!(
+            parse(&[wrong]),
+            Err(NodeFailure::Unexpected { .. }),
             "{wrong:?}"
         );
     }

@@ -1,6 +1,7 @@
 //! Races between a restore and the end of its lock. Each lock lacks its key on the last node, which
 //! is the slowest to reply.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -77,7 +78,7 @@ async fn race(site: &Site, cause: Cause, ending: Ending, delay: u64) -> Option<S
     let leftover = site.find_leftover(&name);
     if let Some(guard) = guard {
         let extended = guard.extend(HOUR).await;
-        assert!(matches!(extended, Err(ExtendError::Lost { .. })), "{name}");
+        assert_matches!(extended, Err(ExtendError::Lost { .. }), "{name}");
     }
     leftover
 }
@@ -227,10 +228,7 @@ fn a_lock_without_a_quorum_is_lost_and_not_restored() {
             lock.extend_of_value(VALUE, HOUR).await,
         ];
         for result in results {
-            assert!(
-                matches!(result, Err(ExtendError::Lost { .. })),
-                "{result:?}"
-            );
+            assert_matches!(result, Err(ExtendError::Lost { .. }));
         }
         sleep(SECOND).await;
         site.fleet.network.servers()[0].delete_keys(&names);

@@ -1,5 +1,7 @@
 //! Observations of a slow node, on which the clients' writes of the record conflict.
 
+use std::assert_matches;
+
 use super::tests::{at, settings};
 use super::*;
 use crate::fixtures::{Client, Server, main_connection};
@@ -23,7 +25,7 @@ fn lose_the_write(round_trip: Duration, delay: Duration) -> (Client, Action) {
     let _ = ours.feed(id, Event::Timer, at(3));
     let read_at = at(3) + round_trip;
     let action = ours.feed(id, slow_read(&server, at(3), round_trip), read_at);
-    assert!(matches!(action, Action::WriteRecord(_)));
+    assert_matches!(action, Action::WriteRecord(_));
     let _ = other.observe(0, &mut server, read_at);
     let conflict_at = read_at + round_trip;
     assert_eq!(
@@ -48,5 +50,5 @@ fn the_loser_of_a_write_uses_the_winners_record_for_no_longer_than_its_own_write
 #[test]
 fn the_loser_of_a_write_refreshes_announcements_that_are_older_than_its_round_trips_explain() {
     let (_, action) = lose_the_write(Duration::from_millis(1500), Duration::from_millis(1250));
-    assert!(matches!(action, Action::WriteRecord(_)));
+    assert_matches!(action, Action::WriteRecord(_));
 }

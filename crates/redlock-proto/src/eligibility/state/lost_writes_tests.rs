@@ -1,5 +1,7 @@
 //! Servers without an identity, which vote only if the settings allow lost writes.
 
+use std::assert_matches;
+
 use super::tests::{at, settings};
 use super::*;
 use crate::fixtures::{Client, Server, main_connection};
@@ -47,7 +49,7 @@ fn a_server_without_identity_is_admitted_only_if_lost_writes_are_allowed_for_it(
     let mut client = Client::new(settings, at(0));
     let mut servers = [1, 2].map(server_without_identity);
     let allowed = client.connect(main_connection(0), &mut servers[0], at(0));
-    assert!(matches!(allowed, Action::Probe(_)), "{allowed:?}");
+    assert_matches!(allowed, Action::Probe(_));
     let refused = client.connect(main_connection(1), &mut servers[1], at(0));
     assert_eq!(refused, Action::Close(CloseReason::MayLoseWrites));
     assert_eq!(servers[1].record, None);
@@ -92,7 +94,7 @@ fn votes_stop_before_the_state_loss_is_written() {
     let id = main_connection(0);
     let _ = client.feed(id, Event::Timer, at(2));
     let action = client.feed(id, server.observed(at(2)), at(2));
-    assert!(matches!(action, Action::WriteRecord(_)));
+    assert_matches!(action, Action::WriteRecord(_));
     assert!(!client.grant_counts(0, at(2)));
 }
 
@@ -114,10 +116,7 @@ fn a_vanished_record_starts_a_quarantine() {
     let _ = client.observe(0, &mut servers[0], at(2));
     let refusal = client.refusal(0, at(2));
     let expected = QuarantineCause::NewOrWiped;
-    assert!(
-        matches!(refusal, Some(VoteRefusal::Quarantined { cause, .. }) if cause == expected),
-        "{refusal:?}"
-    );
+    assert_matches!(refusal, Some(VoteRefusal::Quarantined { cause, .. }) if cause == expected);
 }
 
 #[test]
