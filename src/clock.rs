@@ -19,10 +19,11 @@ pub(crate) const MONOTONIC_OFFSET_NANOS: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_
 
 /// The lease clock on Unix. Linux counts suspend only in `CLOCK_BOOTTIME`. macOS has no such clock,
 /// and counts sleep in `CLOCK_MONOTONIC` (its `clock_gettime(3)`). `Instant` counts it on neither.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const LEASE_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
-#[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]
-const LEASE_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+#[cfg(unix)]
+const LEASE_CLOCK: rustix::time::ClockId = cfg_select! {
+    any(target_os = "linux", target_os = "android") => rustix::time::ClockId::Boottime,
+    _ => rustix::time::ClockId::Monotonic,
+};
 
 /// The environment of a real process: the system's clocks, randomness and timers.
 #[derive(Clone, Copy)]

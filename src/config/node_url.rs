@@ -110,7 +110,7 @@ impl NodeUrl {
         if SOCKET_SCHEMES.contains(&scheme.as_str()) {
             return Self::parse_socket(rest).map_err(|problem| url_error(&scheme, url, problem));
         }
-        let before = rest.rsplit_once('@').map_or("", |(before, _)| before);
+        let before = rest.rsplit_once('@').map_or_default(|(before, _)| before);
         if has_password_option(before) {
             return Err(url_error(&scheme, url, CONNECTION_STRING_PROBLEM));
         }

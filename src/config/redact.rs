@@ -74,9 +74,9 @@ pub fn redact_secret_path(base: &Path, path: &Path) -> String {
 /// Whether `text` is one word with a slash or a dot. Base64 has slashes too, but it also has capitals
 /// within its words.
 fn looks_like_path(text: &str) -> bool {
-    let mut pairs = text.as_bytes().windows(2);
+    let mut pairs = text.as_bytes().array_windows();
     let has_inner_capital =
-        pairs.any(|pair| pair[0].is_ascii_alphanumeric() && pair[1].is_ascii_uppercase());
+        pairs.any(|[one, next]| one.is_ascii_alphanumeric() && next.is_ascii_uppercase());
     text.contains(['/', '\\', '.']) && !has_inner_capital && end_of_first_word(text).is_none()
 }
 

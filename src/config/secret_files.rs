@@ -109,7 +109,7 @@ impl ReloadableFile {
     pub(crate) fn read_password(&self) -> Result<Secret, SettingsError> {
         let text = String::from_utf8(self.read()?).map_err(|_| self.file_error(&"not UTF-8"))?;
         // Some editors begin a file with a byte order mark.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+        let text = text.trim_prefix('\u{feff}');
         Ok(Secret::new(strip_trailing_newline(text).to_owned()))
     }
 
@@ -146,5 +146,5 @@ impl fmt::Debug for ReloadableFile {
 #[cfg(feature = "config")]
 pub(super) fn strip_trailing_newline(text: &str) -> &str {
     text.strip_suffix('\n')
-        .map_or(text, |line| line.strip_suffix('\r').unwrap_or(line))
+        .map_or(text, |line| line.trim_suffix('\r'))
 }

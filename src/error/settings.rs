@@ -161,7 +161,7 @@ pub enum SettingsError {
 }
 
 fn format_suggestion(nearest: Option<&str>) -> String {
-    nearest.map_or_else(String::new, |nearest| format!("; did you mean {nearest}?"))
+    nearest.map_or_default(|nearest| format!("; did you mean {nearest}?"))
 }
 
 impl SettingsError {

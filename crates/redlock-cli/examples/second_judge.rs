@@ -192,7 +192,7 @@ pub(crate) fn judge(history: &str) -> Result<Vec<ObjectVerdict>, Box<dyn Error>>
         let (from, until, token_shown) = (
             seconds(since),
             seconds(time),
-            token.map_or_else(String::new, |token| format!(" {token}")),
+            token.map_or_default(|token| format!(" {token}")),
         );
         let story = format!(
             "{from:.6} to {until:.6} s  process {process}: {function}{token_shown}, {answer:?}"

@@ -7,10 +7,10 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The boot-time clock, which keeps advancing while the machine is suspended. The library measures
 /// leases with the same clock.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-const CLOCK: ClockId = ClockId::Monotonic;
+const CLOCK: ClockId = cfg_select! {
+    any(target_os = "linux", target_os = "android") => ClockId::Boottime,
+    _ => ClockId::Monotonic,
+};
 
 /// Returns the nanoseconds since a fixed instant in the past, which is the same for all processes.
 pub fn now() -> u64 {

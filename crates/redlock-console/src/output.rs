@@ -446,7 +446,7 @@ mod tests {
         let mut bare = String::new();
         let mut parts = text.split("\u{1b}[");
         bare.push_str(parts.next().unwrap_or_default());
-        parts.for_each(|part| bare.push_str(part.split_once('m').map_or("", |(_, rest)| rest)));
+        parts.for_each(|part| bare.push_str(part.split_once('m').map_or_default(|(_, rest)| rest)));
         bare
     }
 

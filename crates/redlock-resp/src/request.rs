@@ -93,7 +93,7 @@ pub fn read_inline(bytes: &[u8]) -> Option<(Request, usize)> {
 /// Parses an integer as strictly as Redis does: no plus sign, no leading zeros and no whitespace.
 #[must_use]
 pub fn number(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
+    let digits = text.trim_prefix(b"-");
     let is_plain = text == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
     if is_plain {
         std::str::from_utf8(text).ok()?.parse().ok()

@@ -101,7 +101,7 @@ fn unquote(text: &str) -> Vec<String> {
                 plain => word.push(plain),
             }
         }
-        words.push(String::from_utf8_lossy(&word).into_owned());
+        words.push(String::from_utf8_lossy_owned(word));
     }
     words
 }

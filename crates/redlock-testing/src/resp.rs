@@ -53,7 +53,7 @@ impl Reply {
             Wire::Int(number) => Self::Int(number),
             Wire::Status(text) => Self::Simple(text),
             Wire::Error(text) => Self::Error(text),
-            Wire::Bulk(bytes) => Self::Bulk(String::from_utf8_lossy(&bytes).into_owned()),
+            Wire::Bulk(bytes) => Self::Bulk(String::from_utf8_lossy_owned(bytes)),
             Wire::Double(text) | Wire::Verbatim(text) => Self::Bulk(text),
             Wire::Array(_) | Wire::Push(_) | Wire::Several(_) | Wire::Map(_) | Wire::Pairs(_) => {
                 let items = reply.items().into_iter().cloned();

@@ -152,9 +152,9 @@ fn prompt_text(nodes: &[NodeStatus]) -> String {
     let medium = Medium::of_stderr();
     let mut text = String::new();
     for node in nodes {
-        let up = node.facts().map_or_else(String::new, |facts| {
-            format!(", up for {}", setting(facts.uptime()))
-        });
+        let up = node
+            .facts()
+            .map_or_default(|facts| format!(", up for {}", setting(facts.uptime())));
         let now = match node.failure() {
             None => "it already votes".to_owned(),
             Some(failure) => failure.to_string(),

@@ -255,7 +255,7 @@ async fn read_stderr(stderr: Option<ChildStderr>) -> String {
         .read_to_end(&mut kept)
         .await;
     let _ = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
-    String::from_utf8_lossy(&kept).into_owned()
+    String::from_utf8_lossy_owned(kept)
 }
 
 async fn read_events(

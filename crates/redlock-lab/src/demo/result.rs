@@ -54,8 +54,8 @@ impl CounterHistory {
             unrecorded: growth.saturating_sub(number),
             written_twice: same.filter(|same| same.len() > 1).count(),
             out_of_order: increments
-                .windows(2)
-                .filter(|pair| pair[1].read != pair[0].read + 1)
+                .array_windows()
+                .filter(|[earlier, later]| later.read != earlier.read + 1)
                 .count(),
             increments,
         }
@@ -118,7 +118,7 @@ impl CounterHistory {
             .map(|increment| increment.ended_at)
             .collect();
         ends.sort_unstable();
-        let longest_gap = ends.windows(2).map(|pair| pair[1] - pair[0]).max();
+        let longest_gap = ends.array_windows().map(|[end, next]| *next - *end).max();
         let after_healing = ends.iter().filter(|end| **end > log.healed_at);
         let left = judgement
             .violations

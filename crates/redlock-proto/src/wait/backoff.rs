@@ -101,7 +101,7 @@ impl Default for RetryPolicy {
 /// valid, unlike in rslock, which panics on an empty range. `limit` is capped at 584 years.
 pub(super) fn random_duration_up_to(limit: Duration, random: u64) -> Duration {
     let share = (u128::from(saturating_nanos(limit)) * u128::from(random)) >> 64;
-    Duration::from_nanos(u64::try_from(share).unwrap_or(u64::MAX))
+    Duration::from_nanos_u128(share)
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ impl Section {
     pub(super) fn describe(&self, times: TimeFormat) -> String {
         let Range { start, end } = self.window();
         let token = self.fencing_token;
-        let token = token.map_or_else(String::new, |token| format!(" with token {token}"));
+        let token = token.map_or_default(|token| format!(" with token {token}"));
         format!(
             "{} from {} to {}{token}",
             self.client,

@@ -122,7 +122,7 @@ fn stdout_or_message(output: Output) -> Result<String, String> {
     if !status.success() {
         return Err(String::from_utf8_lossy(&stderr).trim().to_owned());
     }
-    Ok(String::from_utf8_lossy(&stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(stdout))
 }
 
 fn docker_output(arguments: &[&str], input: &[u8], limit: Duration) -> Result<Output, String> {

@@ -136,11 +136,11 @@ pub(super) fn time_without_quorum(nodes: &[Delays], tolerated: usize) -> Duratio
     let outages = nodes.iter().flat_map(|node| &node.outages);
     let mut changes: Vec<_> = outages.flat_map(|it| [it.start, it.end]).collect();
     changes.sort_unstable();
-    let without_quorum = changes.windows(2).filter(|period| {
-        let out = nodes.iter().filter(|node| node.is_out_at(period[0]));
+    let without_quorum = changes.array_windows().filter(|[from, _]| {
+        let out = nodes.iter().filter(|node| node.is_out_at(*from));
         out.count() > tolerated
     });
-    without_quorum.map(|period| period[1] - period[0]).sum()
+    without_quorum.map(|[from, to]| *to - *from).sum()
 }
 
 pub(super) fn length(period: &Range<Duration>) -> Duration {

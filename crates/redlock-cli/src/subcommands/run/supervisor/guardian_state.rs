@@ -204,7 +204,7 @@ impl GuardianState {
             }
             Event::Message(ToGuardian::Signal(number, delivery)) => {
                 let signal = Signal::from_named_raw(number);
-                signal.map_or_else(Vec::new, |signal| self.handle_signal(signal, delivery, now))
+                signal.map_or_default(|signal| self.handle_signal(signal, delivery, now))
             }
             Event::Message(ToGuardian::End) => self.terminate(None, now),
             Event::ToolDied => {
@@ -223,7 +223,7 @@ impl GuardianState {
             Event::Tick => {
                 self.broadcast.clear();
                 let due = self.timers().find(|(_, at)| *at <= now);
-                due.map_or_else(Vec::new, |(timer, _)| self.handle_timer(timer, now))
+                due.map_or_default(|(timer, _)| self.handle_timer(timer, now))
             }
         }
     }
