@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::scripts::Native;
-use crate::state::sha1_hex;
 use crate::version::Version;
 
 /// When a write reaches the disk.
@@ -33,16 +31,6 @@ pub struct Settings {
     pub users: BTreeMap<String, User>,
     /// The passwords that the server refuses. It accepts all others.
     pub refused_passwords: BTreeSet<Vec<u8>>,
-    /// Rust implementations of scripts, keyed by the SHA-1 of the Lua text that they replace. Empty
-    /// by default. If there are any, Lua scripts do not run.
-    pub scripts: BTreeMap<String, Native>,
-}
-
-impl Settings {
-    /// Registers `script` to run whenever a client calls the Lua script `text`.
-    pub fn stand_in(&mut self, text: &str, script: Native) {
-        self.scripts.insert(sha1_hex(text.as_bytes()), script);
-    }
 }
 
 impl Default for Settings {
@@ -54,7 +42,6 @@ impl Default for Settings {
             max_memory_policy: "noeviction".into(),
             users: BTreeMap::from([(DEFAULT_USER.to_owned(), User::default())]),
             refused_passwords: BTreeSet::new(),
-            scripts: BTreeMap::new(),
         }
     }
 }

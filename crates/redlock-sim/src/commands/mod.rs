@@ -110,7 +110,6 @@ pub(crate) fn is_write_command(name: &str) -> bool {
 }
 
 /// Whether the command called `name` is simulated.
-#[cfg(feature = "lua")]
 pub(crate) fn is_known_command(name: &str) -> bool {
     find_command(name).is_some()
 }

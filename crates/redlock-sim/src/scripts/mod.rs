@@ -1,20 +1,14 @@
-//! Script commands. Scripts run unmodified in Lua 5.1, the version that Redis uses. Without the
-//! feature `lua`, only scripts with a Rust implementation can run.
+//! Script commands. Scripts run unmodified in Lua 5.1, the version that Redis uses.
 //!
 //! There is one difference from a real server. If a script catches an error of `redis.call` with
 //! Lua's own `pcall`, the error value is not a table here. Errors that `redis.pcall` returns are
 //! tables, both here and on a real server.
 
-#[cfg(feature = "lua")]
 mod interpreter;
-mod lock_scripts;
-mod native;
 
 use crate::errors::{error_reply, not_simulated};
 use crate::state::{CommandCall, DeclaredKeys, State, sha1_hex};
 use crate::version::Version;
-pub use lock_scripts::lock_script;
-pub use native::{Native, Redis};
 use redlock_resp::{Reply, number};
 
 /// The first line of a script that may access undeclared keys, as Dragonfly defines it.
@@ -59,17 +53,7 @@ fn run_cached_script(state: &mut State, call: &CommandCall<'_>, hash: &str) -> R
             violation: None,
         });
     }
-    let reply = match state.settings.scripts.get(hash).copied() {
-        Some(native) => native(&mut Redis::new(keys, arguments, state, *call)),
-        #[cfg(feature = "lua")]
-        None if state.settings.scripts.is_empty() => {
-            interpreter::run(hash, &text, [keys, arguments], state, call)
-        }
-        None => not_simulated(&format!(
-            "without a stand-in: {}",
-            String::from_utf8_lossy(&text)
-        )),
-    };
+    let reply = interpreter::run(hash, &text, [keys, arguments], state, call);
     // An access to an undeclared key fails the script, even if `redis.pcall` has caught the error.
     let declared = state.declared_keys.take();
     declared.and_then(|keys| keys.violation).unwrap_or(reply)

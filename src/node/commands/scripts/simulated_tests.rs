@@ -1,4 +1,4 @@
-//! The scripts in Rust answer as the Lua files do, and leave the same keys.
+//! Tests of the Lua scripts on simulated servers, whose clocks and dialects a test controls.
 
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing")]
 
@@ -130,18 +130,15 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(is_native: bool, channels: &str) -> Self {
-        Self::on(Version::Redis7, is_native, channels)
+    fn new(channels: &str) -> Self {
+        Self::on(Version::Redis7, channels)
     }
 
-    fn on(version: Version, is_native: bool, channels: &str) -> Self {
-        let mut settings = Settings {
+    fn on(version: Version, channels: &str) -> Self {
+        let settings = Settings {
             version,
             ..Settings::default()
         };
-        if is_native {
-            register_stand_ins(&mut settings);
-        }
         let mut server = Server::new("n", settings, BEGUN);
         let listener = server.connect(BEGUN).unwrap();
         let mut scene = Self {
@@ -185,30 +182,19 @@ fn notified(client: &str) -> String {
     format!("*3\r\n$7\r\nmessage\r\n${length}\r\n{client}\r\n$4\r\nlock\r\n")
 }
 
-#[test]
-fn native_scripts_match_their_lua_files() {
-    compare_with_lua_on_redis(Version::Redis7, true, 20_000);
-}
-
 /// The bugs: a writer overwrote readers; and where a set had lost its last member, a free lock
 /// counted as held, and readers and queues got no TTL.
 #[test]
 fn each_script_does_on_kvrocks_what_it_does_on_redis() {
-    compare_with_lua_on_redis(Version::Kvrocks, false, 8_000);
-    compare_with_lua_on_redis(Version::Kvrocks, true, 2_000);
-}
-
-/// Makes the same random calls of the Lua scripts on Redis, and of the scripts on another server.
-fn compare_with_lua_on_redis(version: Version, is_native: bool, steps: u32) {
     let mut random = StdRng::seed_from_u64(30);
     // "three" has disconnected without leaving the queue.
-    let mut scenes = [(Version::Redis7, false), (version, is_native)]
-        .map(|(version, is_native)| (version, Scene::on(version, is_native, "one two")));
+    let mut scenes =
+        [Version::Redis7, Version::Kvrocks].map(|version| (version, Scene::on(version, "one two")));
     let mut answers = BTreeSet::new();
-    for step in 0..steps {
+    for step in 0..8_000 {
         let pause = Duration::from_millis(random.random_range(0..30));
         let (script, keys, arguments) = any_call(&mut random);
-        let [by_lua, by_other] = scenes.each_mut().map(|(version, scene)| {
+        let [on_redis, on_kvrocks] = scenes.each_mut().map(|(version, scene)| {
             scene.now = scene.now.after(pause);
             if step % 50 == 0 {
                 // An application's sorted set, for a moment.
@@ -230,8 +216,8 @@ fn compare_with_lua_on_redis(version: Version, is_native: bool, steps: u32) {
             let left = format!("{:?}", scene.server.snapshot());
             [answer, heard, left]
         });
-        assert_eq!(by_lua, by_other, "step {step}: {keys} {arguments}");
-        let [answer, ..] = by_lua;
+        assert_eq!(on_redis, on_kvrocks, "step {step}: {keys} {arguments}");
+        let [answer, ..] = on_redis;
         answers.insert(answer);
     }
     assert!(answers.len() > 100, "the calls meet: {}", answers.len());
@@ -241,72 +227,64 @@ fn compare_with_lua_on_redis(version: Version, is_native: bool, steps: u32) {
 #[test]
 fn values_that_only_resemble_tokens_are_left_unchanged() {
     const DIGEST: &str = "alice:5f4dcc3b5aa785d61d8327deb882cf99";
-    for is_native in [false, true] {
-        let mut scene = Scene::new(is_native, "none");
-        scene.run(&format!("SET login {DIGEST}"));
-        scene.run(&format!("ZADD scores 5 {DIGEST}"));
-        scene.run("PEXPIRE scores 60000");
-        let before = format!("{:?}", scene.server.snapshot());
-        scene.eval(&OF_VALUE, "login", "9000 0 alice:");
-        scene.eval(&OF_VALUE, "login", "0 0 alice:");
-        scene.eval(&ACQUIRE_SHARED, "scores", &format!("9000 '' {X} intent"));
-        assert_eq!(format!("{:?}", scene.server.snapshot()), before);
-    }
+    let mut scene = Scene::new("none");
+    scene.run(&format!("SET login {DIGEST}"));
+    scene.run(&format!("ZADD scores 5 {DIGEST}"));
+    scene.run("PEXPIRE scores 60000");
+    let before = format!("{:?}", scene.server.snapshot());
+    scene.eval(&OF_VALUE, "login", "9000 0 alice:");
+    scene.eval(&OF_VALUE, "login", "0 0 alice:");
+    scene.eval(&ACQUIRE_SHARED, "scores", &format!("9000 '' {X} intent"));
+    assert_eq!(format!("{:?}", scene.server.snapshot()), before);
 }
 
 /// If each retry of a writer read the intents of all others, their cost would be quadratic.
 #[test]
 fn the_intents_of_many_writers_are_searched_only_ten_times_a_second() {
-    for is_native in [false, true] {
-        let mut scene = Scene::new(is_native, "none");
-        let mut removes_expired_field = |writer: u32, millis| {
-            scene.now = BEGUN.after(Duration::from_millis(millis));
-            scene.run("HSET intent dead 1");
-            scene.eval(&INTEND, "intent", &format!("{writer} 2000 crowd"));
-            scene.send(&["HDEL", "intent", "dead"])[0] == ":0\r\n"
-        };
-        assert!((0..=32).all(|writer| removes_expired_field(writer, 1000)));
-        assert!(!removes_expired_field(0, 1099));
-        assert!(removes_expired_field(0, 1100));
-        assert!(!removes_expired_field(0, 1100));
-        assert!(removes_expired_field(0, 0), "the clock was set back");
-    }
+    let mut scene = Scene::new("none");
+    let mut removes_expired_field = |writer: u32, millis| {
+        scene.now = BEGUN.after(Duration::from_millis(millis));
+        scene.run("HSET intent dead 1");
+        scene.eval(&INTEND, "intent", &format!("{writer} 2000 crowd"));
+        scene.send(&["HDEL", "intent", "dead"])[0] == ":0\r\n"
+    };
+    assert!((0..=32).all(|writer| removes_expired_field(writer, 1000)));
+    assert!(!removes_expired_field(0, 1099));
+    assert!(removes_expired_field(0, 1100));
+    assert!(!removes_expired_field(0, 1100));
+    assert!(removes_expired_field(0, 0), "the clock was set back");
 }
 
 /// The bug: two readers whose releases went out together notified a writer, and then the reader
 /// behind it.
 #[test]
 fn readers_released_in_one_batch_notify_only_the_first_waiter() {
-    for is_native in [false, true] {
-        let mut scene = Scene::new(is_native, "writer reader");
-        let readers = format!("9000 '' {X} intent {Y} intent");
-        let [read, _] = scene.eval(&ACQUIRE_SHARED, "lock lock", &readers);
-        assert_eq!(read, ":1\r\n");
-        for waiter in ["writer", "reader"] {
-            let waiter = format!("{waiter} '' eager 250 '' 10000 4 50000 ''");
-            scene.eval(&REGISTER, "lock queue", &waiter);
-        }
-        let readers = format!("250 {X} queue {Y} queue");
-        let released = scene.eval(&RELEASE_SHARED, "lock lock", &readers);
-        assert_eq!(released, ["$2\r\n31\r\n".to_owned(), notified("writer")]);
+    let mut scene = Scene::new("writer reader");
+    let readers = format!("9000 '' {X} intent {Y} intent");
+    let [read, _] = scene.eval(&ACQUIRE_SHARED, "lock lock", &readers);
+    assert_eq!(read, ":1\r\n");
+    for waiter in ["writer", "reader"] {
+        let waiter = format!("{waiter} '' eager 250 '' 10000 4 50000 ''");
+        scene.eval(&REGISTER, "lock queue", &waiter);
     }
+    let readers = format!("250 {X} queue {Y} queue");
+    let released = scene.eval(&RELEASE_SHARED, "lock lock", &readers);
+    assert_eq!(released, ["$2\r\n31\r\n".to_owned(), notified("writer")]);
 }
 
 /// The bug: without the permission to mark a client as notified, the rollback of each of its
 /// attempts notified it again, and it retried without a pause.
 #[test]
 fn a_waiter_is_notified_only_once_if_zadd_is_denied() {
-    for is_native in [false, true] {
-        let mut scene = Scene::new(is_native, "waiter");
-        scene.run("SET lock token");
-        let waiter = "waiter '' eager 250 '' 10000 4 50000 ''";
-        scene.eval(&REGISTER, "lock queue", waiter);
-        for user in scene.server.settings_mut().users.values_mut() {
-            user.denied.insert("zadd".to_owned());
-        }
-        for heard in [notified("waiter"), String::new()] {
-            assert_eq!(scene.eval(&RELEASE, "lock", "token 250 queue")[1], heard);
-        }
+    let mut scene = Scene::new("waiter");
+    scene.run("SET lock token");
+    let waiter = "waiter '' eager 250 '' 10000 4 50000 ''";
+    scene.eval(&REGISTER, "lock queue", waiter);
+    for user in scene.server.settings_mut().users.values_mut() {
+        user.denied.insert("zadd".to_owned());
+    }
+    for heard in [notified("waiter"), String::new()] {
+        assert_eq!(scene.eval(&RELEASE, "lock", "token 250 queue")[1], heard);
     }
 }
 
@@ -314,7 +292,7 @@ fn a_waiter_is_notified_only_once_if_zadd_is_denied() {
 /// follows them, even if it blocks new readers.
 #[test]
 fn clients_are_notified_in_queue_order() {
-    let mut scene = Scene::new(false, "one two writer late");
+    let mut scene = Scene::new("one two writer late");
     scene.run("SET lock token");
     for waiter in [
         "one '' eager 250 intent 10000 4 50000 ''",
