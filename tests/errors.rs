@@ -197,8 +197,8 @@ async fn run_error_converts_to_lock_error() {
     let (cluster, redlock) = service().await;
     let refused = run(&redlock, "taken", async |_| Ok(())).await;
     assert!(refused.unwrap_err().is_contended());
-    let failed = run(&redlock, "free", async |_| Err(LockError::OnlyLooks)).await;
-    assert_eq!(failed, Err(LockError::OnlyLooks));
+    let failed = run(&redlock, "free", async |_| Err(LockError::ReadOnlyClient)).await;
+    assert_eq!(failed, Err(LockError::ReadOnlyClient));
     let lost = run(&redlock, "other", async |_| {
         cluster.take("other");
         std::future::pending().await
@@ -268,7 +268,7 @@ fn lock_and_run_errors_report_contention_retryability_and_retry_delay() {
         (waited(contended("a")), true, seconds(1)),
         (waited(no_quorum("a")), false, seconds(5)),
         (LockError::ShutDown, false, seconds(5)),
-        (LockError::OnlyLooks, false, None),
+        (LockError::ReadOnlyClient, false, None),
         (SettingsError::NoNodes.into(), false, None),
     ] {
         let answers = (

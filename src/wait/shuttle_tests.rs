@@ -83,7 +83,7 @@ impl Place {
                         is_split: false,
                     };
                     waiter
-                        .handle_failed(attempt, failure, LockError::OnlyLooks)
+                        .handle_failed(attempt, failure, LockError::ReadOnlyClient)
                         .unwrap();
                 }
             }

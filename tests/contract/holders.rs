@@ -124,7 +124,7 @@ async fn inspect_uses_the_quorum_of_the_locking_clients_instead_of_its_own() {
     let _held = holder.lock("job").await.unwrap();
     cluster.restart(0, Data::Kept).unwrap();
     let inspect = async |urls: &[String], quorum| {
-        let observer = builder_of(urls).only_looks().quorum(quorum);
+        let observer = builder_of(urls).read_only().quorum(quorum);
         let observer = observer.connect().await.unwrap();
         let state = async |name| observer.inspect(name).await.unwrap().state();
         (state("job").await, state("free").await)
@@ -176,7 +176,7 @@ async fn an_observer_of_a_retired_node_list_reports_the_leader_as_unknown() {
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
     let with = |urls| leases_of(Duration::from_secs(3)).nodes(urls);
-    let observer = with(old).only_looks().connect().await.unwrap();
+    let observer = with(old).read_only().connect().await.unwrap();
     let _changes = with(old).next_nodes(new).connect().await.unwrap();
     let next = with(new).connect().await.unwrap();
     let election = next.election("led").unwrap();

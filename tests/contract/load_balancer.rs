@@ -20,7 +20,7 @@ async fn clients_of_one_address_with_two_masters_get_no_lock() {
     let nodes = servers(2);
     let balancer = Forwarder::start(&[nodes.port(0), nodes.port(1)]);
     let builder = builder_of([&balancer.url]);
-    for clients in [builder.clone(), builder.only_looks()] {
+    for clients in [builder.clone(), builder.read_only()] {
         for _ in 0..2 {
             let redlock = clients.clone().connect().await.unwrap();
             assert!(leads_to_several(&redlock), "{redlock:?}");

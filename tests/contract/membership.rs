@@ -78,7 +78,7 @@ async fn a_monitoring_client_does_not_record_its_node_list_on_the_nodes() {
     let alone = urls.iter().map(|url| default_builder().nodes([url]));
     let change = default_builder().nodes(&urls[..3]).next_nodes(&urls[2..]);
     for builder in alone.chain([change]) {
-        let monitor = builder.only_looks().connect().await.unwrap();
+        let monitor = builder.read_only().connect().await.unwrap();
         let surveys = monitor.survey().await;
         for node in surveys.iter().map(redlock_quorum::NodeSurvey::status) {
             assert_eq!((node.failure(), node.lists()), (None, &[][..]), "{node:?}");
@@ -119,7 +119,7 @@ async fn a_client_with_a_subset_of_the_nodes_is_refused_and_blocks_no_other_clie
 #[tokio::test]
 async fn a_monitoring_client_cannot_acquire_any_lock() {
     let cluster = servers(1);
-    let monitor = builder(&cluster).only_looks().connect().await.unwrap();
+    let monitor = builder(&cluster).read_only().connect().await.unwrap();
     let refused = [
         monitor.lock(KEY).await.err(),
         try_lock(&monitor, KEY).await.err(),
@@ -129,7 +129,7 @@ async fn a_monitoring_client_cannot_acquire_any_lock() {
         monitor.permit(KEY, 2).await.err(),
         monitor.election(KEY).unwrap().campaign().await.err(),
     ];
-    assert_eq!(refused, [const { Some(LockError::OnlyLooks) }; 7]);
+    assert_eq!(refused, [const { Some(LockError::ReadOnlyClient) }; 7]);
     assert_eq!(cluster.keys(0).unwrap(), Vec::<String>::new());
     let state = monitor.inspect(KEY).await.unwrap().state();
     assert_eq!(state, LockState::NotHeld);

@@ -81,7 +81,7 @@ pub(crate) async fn run<C: Change>(
     report: Report,
 ) -> Result<Exit, Failure> {
     let ChangeArgs { nodes, yes, format } = args;
-    let settings = checked(nodes.builder().only_looks())?;
+    let settings = checked(nodes.builder().read_only())?;
     if !yes {
         check_terminal()?;
     }

@@ -18,8 +18,8 @@ pub(crate) fn node_list_table(nodes: &[NodeStatus]) -> Table {
             table.row(vec![
                 plain(&node.name()),
                 plain(&format_node_list(list.membership(), nodes)),
-                plain(&format_time_ago(list.begun)),
-                plain(&format_time_ago(list.announced)),
+                plain(&format_time_ago(list.in_use_for)),
+                plain(&format_time_ago(list.since_announced)),
                 (state.to_owned(), tone),
             ]);
         }
@@ -93,7 +93,7 @@ impl PossiblyMovedNodes {
         let lists = nodes.iter().flat_map(NodeStatus::lists);
         let done = lists.filter(|list| list.progress == Some(ChangeProgress::Done));
         let moves = done.filter(|change| change.membership().removes_a_node());
-        let ago = moves.map(|change| change.announced).min()?;
+        let ago = moves.map(|change| change.since_announced).min()?;
         let unmet = nodes.iter().filter(|node| node.id().is_none());
         let nodes: Vec<_> = unmet.map(|node| node.name().to_owned()).collect();
         (!nodes.is_empty()).then_some(Self { nodes, ago })

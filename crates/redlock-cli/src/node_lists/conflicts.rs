@@ -128,7 +128,7 @@ fn collect_lists(
 fn is_older_than_our_list(theirs: &Membership, nodes: &[NodeStatus]) -> bool {
     let age = |is_meant: &dyn Fn(&&ListInUse) -> bool| {
         let lists = nodes.iter().flat_map(NodeStatus::lists);
-        lists.filter(is_meant).map(|list| list.begun).max()
+        lists.filter(is_meant).map(|list| list.in_use_for).max()
     };
     age(&|list| list.is_ours) < age(&|list| list.membership() == theirs)
 }

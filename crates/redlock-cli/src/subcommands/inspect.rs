@@ -62,7 +62,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, Failure> {
         slots,
         key,
     } = args;
-    let settings = checked(nodes.clone().builder().only_looks())?;
+    let settings = checked(nodes.clone().builder().read_only())?;
     let target = CommandTarget::new(&nodes, &settings);
     let redlock = settings.clone().connect().await;
     let refresh = async || {

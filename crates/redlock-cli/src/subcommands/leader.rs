@@ -48,7 +48,7 @@ pub(crate) async fn run(args: Args, report: Report) -> Result<Exit, Failure> {
         watch,
         name,
     } = args;
-    let redlock = checked(nodes.builder().only_looks())?.connect().await;
+    let redlock = checked(nodes.builder().read_only())?.connect().await;
     let election = redlock.election(&name)?;
     if watch {
         let mut signals = Signals::listen(&ENDING)?;

@@ -29,14 +29,14 @@ impl<'a> ChangeHistory<'a> {
     pub fn of(nodes: &'a [RecordedLists<'a>]) -> Option<Self> {
         let last_closed = nodes.iter().filter_map(|node| {
             let closed = node.lists.iter().filter(|list| is_closed(list));
-            closed.min_by_key(|list| list.begun)
+            closed.min_by_key(|list| list.in_use_for)
         });
         let done = last_closed.filter(|list| list.progress == Some(ChangeProgress::Done));
         // A repeated change is the youngest, but other nodes know the change that followed it.
         let latest = done.clone().min_by_key(|list| {
             let goal = list.membership.goal();
             let has_successor = done.clone().any(|other| other.membership.may_leave(goal));
-            (has_successor, list.begun)
+            (has_successor, list.in_use_for)
         })?;
         // After `redlock nodes forget` on the old nodes, only the new ones still have the change.
         let former = &latest.membership.present;
@@ -49,11 +49,11 @@ impl<'a> ChangeHistory<'a> {
     /// Returns the most recent entry of each outdated membership, the most recently seen one first.
     pub fn outdated(&self) -> Vec<&'a ListInUse> {
         let mut lists: Vec<_> = self.seen_since_latest_change().collect();
-        lists.retain(|list| list.announced <= REPORTED_FOR && self.is_outdated(list));
+        lists.retain(|list| list.since_announced <= REPORTED_FOR && self.is_outdated(list));
         lists.retain(|list| !self.ended_with_first_deploy(list));
-        lists.sort_by_key(|list| (&list.list, list.announced));
+        lists.sort_by_key(|list| (&list.list, list.since_announced));
         lists.dedup_by_key(|list| &list.membership);
-        lists.sort_by_key(|list| list.announced);
+        lists.sort_by_key(|list| list.since_announced);
         lists
     }
 
@@ -89,8 +89,8 @@ impl<'a> ChangeHistory<'a> {
     fn ended_with_first_deploy(&self, list: &ListInUse) -> bool {
         list.progress.is_none()
             && list.membership.present == self.latest.membership.present
-            && list.begun > self.latest.begun
-            && list.announced > self.latest.announced
+            && list.in_use_for > self.latest.in_use_for
+            && list.since_announced > self.latest.since_announced
             && !list.may_hold_locks
     }
 
@@ -106,7 +106,7 @@ impl<'a> ChangeHistory<'a> {
 
     fn seen_since_latest_change(&self) -> impl Iterator<Item = &'a ListInUse> + Clone {
         let lists = self.nodes.iter().flat_map(|node| node.lists);
-        lists.filter(|list| list.announced <= self.latest.begun)
+        lists.filter(|list| list.since_announced <= self.latest.in_use_for)
     }
 
     fn closed_changes(&self) -> impl Iterator<Item = &'a Membership> {
@@ -132,8 +132,8 @@ mod tests {
         ListInUse {
             list: text.to_owned(),
             is_ours: false,
-            begun: Duration::from_mins(minutes),
-            announced: Duration::from_mins(minutes),
+            in_use_for: Duration::from_mins(minutes),
+            since_announced: Duration::from_mins(minutes),
             may_hold_locks: minutes == 0,
             misses_ours: false,
             is_shut_out: false,

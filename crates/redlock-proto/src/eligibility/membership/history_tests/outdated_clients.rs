@@ -53,7 +53,7 @@ fn the_nodes_remember_when_they_last_saw_a_client_with_both_lists() {
     let mut changes = job.client.snapshot().recorded_memberships(NodeId(0));
     changes.retain(|list| list.progress == Some(ChangeProgress::Done));
     assert_eq!(changes.len(), 1);
-    assert_eq!(changes[0].announced.as_secs(), WAIT_MAX.as_secs());
+    assert_eq!(changes[0].since_announced.as_secs(), WAIT_MAX.as_secs());
 }
 
 #[test]
