@@ -86,7 +86,8 @@ pub fn command_counts(
     Ok(counts.collect())
 }
 
-/// A deterministic, seeded random number generator (SplitMix64).
+/// A deterministic, seeded random number generator (SplitMix64, which `rand` lacks). It draws the
+/// faults of `redlock chaos --seed`, so another generator would change the run that a seed repeats.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 

@@ -1,5 +1,6 @@
 //! The comparisons of recorded memberships behind the messages of the `redlock` tool. They affect no
-//! vote. A node that loses its data gets a new id, so most results are probable causes, and no proofs.
+//! vote, but `redlock run` starts beside another node list only if [`Membership::always_meets`] holds.
+//! A node that loses its data gets a new id, so the other results are probable causes, and no proofs.
 
 mod change_history;
 
