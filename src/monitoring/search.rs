@@ -12,7 +12,7 @@ use crate::types::{
 /// The number of names at which a search stops. The result is meant for people to read.
 const NAMES_MAX: usize = 10_000;
 
-/// The names that a scan has found on one node. For `redlock list`; not part of the stable API.
+/// The names that a scan has found on one node.
 #[derive(Debug, Default)]
 pub struct FoundNames {
     /// The locks and semaphores that have keys, each with the numbers of its slots that have keys.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
+use redlock_quorum::internal::fifo_polling_after;
 use redlock_quorum::lock::Lock;
 use redlock_quorum::testing::LocalCluster;
 use redlock_quorum::testing::history::check;
@@ -30,7 +31,7 @@ const FORGOTTEN: Duration = Duration::from_secs(15);
 /// FIFO order, but a waiter that was not notified sleeps for longer than [`FORGOTTEN`] instead of half a
 /// second.
 pub(crate) fn by_notification() -> Retry {
-    Retry::fifo_looking_again_after(FORGOTTEN * 3)
+    fifo_polling_after(FORGOTTEN * 3)
 }
 
 /// Waits for the lock in a task, and releases it.

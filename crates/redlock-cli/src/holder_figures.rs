@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use redlock_quorum::Settings;
+use redlock_quorum::internal::survivable_outage;
 
 use crate::subcommands::run::crash_outage::CrashOutage;
 
@@ -20,7 +21,7 @@ pub(crate) struct HolderFigures {
 impl HolderFigures {
     pub(crate) fn of(settings: &Settings) -> Self {
         Self {
-            survivable_outage: settings.survivable_outage(),
+            survivable_outage: survivable_outage(settings),
             after_crash: settings.outage_after_crash(settings.ttl()),
             after_crash_of_run: CrashOutage::of(settings),
         }

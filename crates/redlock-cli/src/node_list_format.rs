@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redlock_console::output::{Table, Tone, known, plain, short};
-use redlock_quorum::{ChangeProgress, ListInUse, Membership, NodeFailure, NodeResult, NodeStatus};
+use redlock_quorum::internal::{Membership, membership_of};
+use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeResult, NodeStatus};
 
 /// The label for a node that is not in our node list. Its id follows.
 const UNKNOWN_NODE: &str = "a node that is not in your list, id";
@@ -17,7 +18,7 @@ pub(crate) fn node_list_table(nodes: &[NodeStatus]) -> Table {
             let (state, tone) = list_state_label(list);
             table.row(vec![
                 plain(&node.name()),
-                plain(&format_node_list(list.membership(), nodes)),
+                plain(&format_node_list(membership_of(list), nodes)),
                 plain(&format_time_ago(list.in_use_for)),
                 plain(&format_time_ago(list.since_announced)),
                 (state.to_owned(), tone),
@@ -92,7 +93,7 @@ impl PossiblyMovedNodes {
     pub(crate) fn detect(nodes: &[NodeStatus]) -> Option<Self> {
         let lists = nodes.iter().flat_map(NodeStatus::lists);
         let done = lists.filter(|list| list.progress == Some(ChangeProgress::Done));
-        let moves = done.filter(|change| change.membership().removes_a_node());
+        let moves = done.filter(|change| membership_of(change).removes_a_node());
         let ago = moves.map(|change| change.since_announced).min()?;
         let unmet = nodes.iter().filter(|node| node.id().is_none());
         let nodes: Vec<_> = unmet.map(|node| node.name().to_owned()).collect();

@@ -3,7 +3,8 @@
 pub(crate) mod conflicts;
 pub(crate) mod outdated;
 
-use redlock_quorum::{NodeStatus, Settings, VoterSet};
+use redlock_quorum::internal::VoterSet;
+use redlock_quorum::{NodeStatus, Settings};
 
 /// Returns this host's node list, as far as its nodes have replied.
 fn our_list(nodes: &[NodeStatus], settings: &Settings) -> VoterSet {

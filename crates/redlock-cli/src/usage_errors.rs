@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::Parser as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use redlock_console::{Exit, quote, stderr};
-use redlock_quorum::redact_rejected;
+use redlock_quorum::internal::redact_rejected;
 
 use crate::Cli;
 

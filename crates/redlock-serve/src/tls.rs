@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use redlock_quorum::{redact_rejected, redact_secret_path};
+use redlock_quorum::internal::{redact_rejected, redact_secret_path};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::fleet_scenarios::Fleet;
 use crate::error::FailureCause;
+use crate::internal::finished_work_left;
 use crate::{ExtendError, Guard, Redlock, TickOutcome};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -144,7 +145,7 @@ async fn the_search_for_a_finished_job_waits_for_a_node_that_is_connecting() {
         route.modify(|route| route.extra_reply_delay = round_trip);
         let late = fleet.connect(1).await;
         assert!(!late.nodes()[0].is_connected());
-        let left = late.finished_work_left("job", PERIOD).await.unwrap();
+        let left = finished_work_left(&late, "job", PERIOD).await.unwrap();
         assert!(left.is_some(), "{round_trip:?}");
     }
 }
@@ -155,7 +156,7 @@ async fn the_search_for_a_finished_job_waits_briefly_for_a_hung_node_and_not_for
     let search_time = async |client| {
         let redlock = fleet.connect(client).await;
         let began = fleet.time.now();
-        assert_eq!(redlock.finished_work_left("job", PERIOD).await, Ok(None));
+        assert_eq!(finished_work_left(&redlock, "job", PERIOD).await, Ok(None));
         fleet.time.now() - began
     };
     fleet.network.servers()[0].set_paused(true);
@@ -175,7 +176,7 @@ async fn only_a_new_client_makes_the_search_wait_for_a_slow_handshake() {
     let failure = redlock.nodes()[0].failure().cloned().unwrap();
     assert_eq!(failure.cause(), Some(FailureCause::TooSlow));
     let began = fleet.time.now();
-    assert_eq!(redlock.finished_work_left("job", PERIOD).await, Ok(None));
+    assert_eq!(finished_work_left(&redlock, "job", PERIOD).await, Ok(None));
     assert!(fleet.time.now() - began < SECOND / 10);
 }
 

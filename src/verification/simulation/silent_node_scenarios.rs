@@ -11,6 +11,7 @@ use super::fleet_scenarios::{Fleet, NODES};
 use super::locks::LockKind;
 use super::open_load::{Call, SECOND, Service, count_lost};
 use crate::error::ExtendError;
+use crate::internal::survivable_outage;
 use crate::protocol::RECONNECT_BACKOFF_MAX;
 use crate::{RedlockBuilder, TickOutcome};
 
@@ -160,7 +161,7 @@ async fn holders_survive_the_outage_that_follows_from_their_settings() {
         usual().ttl(SECOND * 15).connect_timeout(SECOND * 3),
     ] {
         let settings = builder.clone().settings().unwrap();
-        let outage = settings.survivable_outage();
+        let outage = survivable_outage(&settings);
         assert!(!outage.is_zero());
         // A simulated connection attempt succeeds as soon as its route opens. A real one has lost
         // its packets, and can time out.

@@ -3,9 +3,8 @@
 
 use std::collections::HashSet;
 
-use redlock_quorum::{
-    ListInUse, Membership, NodeFailure, NodeStatus, QuarantineCause, Settings, VoterSet,
-};
+use redlock_quorum::internal::{Membership, VoterSet, different_membership, membership_of};
+use redlock_quorum::{ListInUse, NodeFailure, NodeStatus, QuarantineCause, Settings};
 
 use super::our_list;
 use super::outdated::OutdatedClients;
@@ -72,7 +71,7 @@ pub(crate) fn lists_conflicting_after_forget(
 ) -> Vec<ConflictingList> {
     let ours = our_list(nodes, settings);
     collect_lists(nodes, settings, |list| {
-        let may_be_ours = list.membership().present().may_have_same_nodes(&ours);
+        let may_be_ours = membership_of(list).present().may_have_same_nodes(&ours);
         is_conflicting(list) || list.is_shut_out && !may_be_ours
     })
 }
@@ -81,7 +80,7 @@ pub(crate) fn lists_conflicting_after_forget(
 pub(crate) fn excluding_list(nodes: &[NodeStatus]) -> Option<String> {
     let mut lists = nodes.iter().flat_map(NodeStatus::lists);
     let whole = lists.find(|list| list.keeps_ours_out)?;
-    Some(format_node_list(whole.membership(), nodes))
+    Some(format_node_list(membership_of(whole), nodes))
 }
 
 fn is_conflicting(list: &ListInUse) -> bool {
@@ -106,13 +105,13 @@ fn collect_lists(
             let name = node.name().to_owned();
             match found
                 .iter_mut()
-                .find(|other| other.list == *list.membership())
+                .find(|other| other.list == *membership_of(list))
             {
                 Some(other) => other.nodes.push(name),
                 None => found.push(ConflictingList {
-                    list: list.membership().clone(),
+                    list: membership_of(list).clone(),
                     nodes: vec![name],
-                    was_first: is_older_than_our_list(list.membership(), nodes),
+                    was_first: is_older_than_our_list(membership_of(list), nodes),
                     is_outdated: outdated.contains(list),
                     is_ours_outdated,
                     keeps_ours_out: list.keeps_ours_out,
@@ -130,14 +129,14 @@ fn is_older_than_our_list(theirs: &Membership, nodes: &[NodeStatus]) -> bool {
         let lists = nodes.iter().flat_map(NodeStatus::lists);
         lists.filter(is_meant).map(|list| list.in_use_for).max()
     };
-    age(&|list| list.is_ours) < age(&|list| list.membership() == theirs)
+    age(&|list| list.is_ours) < age(&|list| membership_of(list) == theirs)
 }
 
 /// Returns the nodes that make `redlock run` refuse to start. Other clients were using these nodes
 /// first, and have a different node list or quorum. Their locks may therefore not exclude ours.
 pub(crate) fn conflicting_nodes(nodes: &[NodeStatus], settings: &Settings) -> Vec<String> {
     let differ = |node: &&NodeStatus| {
-        let theirs = node.different_membership();
+        let theirs = different_membership(node);
         theirs.is_some_and(|theirs| !is_list_harmless(theirs, nodes, settings))
     };
     nodes

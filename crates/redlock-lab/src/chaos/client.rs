@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use redlock_console::settings::{NodeArgs, assignment, checked};
 use redlock_console::{Exit, Failure, clock};
+use redlock_quorum::internal::without_login_and_tls;
 use redlock_quorum::{
     CancellationToken, Guard, LockError, NodeOptions, Redlock, ReleaseError, Retry, Settings,
 };
@@ -99,7 +100,7 @@ impl Args {
             builder = builder.retry(Retry::default());
         }
         if self.without_login {
-            builder = builder.without_login_and_tls();
+            builder = without_login_and_tls(builder);
         }
         if !self.name.is_empty() {
             // The settings file may list the nodes of a real service, in `nodes` and `next_nodes`.

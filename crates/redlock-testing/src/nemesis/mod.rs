@@ -1,11 +1,11 @@
 //! Fault injection: the kinds of faults, the kinds of nodes that support them, and how each fault
 //! is healed.
 
-mod client_container;
+pub(super) mod client_container;
 mod docker;
 mod docker_data;
 mod docker_network;
-mod docker_nodes;
+pub(super) mod docker_nodes;
 mod docker_selection;
 mod error;
 mod local_nodes;

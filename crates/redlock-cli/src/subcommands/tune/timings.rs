@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redlock_console::settings::duration_setting;
+use redlock_quorum::internal::survivable_outage;
 use redlock_quorum::{Redlock, Settings};
 
 /// The TTL, the drift and the timeouts, as they are in use or as they are proposed.
@@ -40,6 +41,6 @@ impl Timings {
             .node_timeout(self.node_timeout)
             .connect_timeout(self.connect_timeout)
             .settings();
-        settings.map_or(Duration::ZERO, |settings| settings.survivable_outage())
+        settings.map_or(Duration::ZERO, |settings| survivable_outage(&settings))
     }
 }

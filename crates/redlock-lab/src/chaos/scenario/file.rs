@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use redlock_quorum::{Redlock, SettingsError, redact_rejected};
+use redlock_quorum::internal::redact_rejected;
+use redlock_quorum::{Redlock, SettingsError};
 use serde::Deserialize;
 use toml::de::DeValue;
 use toml::{Spanned, Value};

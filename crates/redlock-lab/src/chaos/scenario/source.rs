@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use redlock_quorum::redact_rejected;
+use redlock_quorum::internal::redact_rejected;
 use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Value};

@@ -1,5 +1,6 @@
 //! The environment variables through which the user's commands get the nodes and the settings.
 
+use redlock_quorum::internal::has_plain_prefix;
 use redlock_quorum::{Setting, SettingOrigin, Settings};
 use tokio::process::Command;
 
@@ -34,7 +35,7 @@ impl Environment {
             }
         }
         // The library would refuse the variable, so the service must have this prefix in its file.
-        if !settings.has_plain_prefix() {
+        if !has_plain_prefix(settings) {
             added.retain(|(variable, _)| variable != "REDLOCK_KEY_PREFIX");
         }
         Self {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use redlock_console::output::{setting, short};
 use redlock_console::{Audience, CommandTarget, Exit, Failure, clock};
+use redlock_quorum::internal::finished_work_left;
 use redlock_quorum::{Holder, Inspection, LockError, LockState, Redlock, Taken};
 
 use super::locks::LockKind;
@@ -82,7 +83,9 @@ impl SkipContext {
             return Ok(());
         };
         let redlock = &client.redlock;
-        let reads = keys.iter().map(|key| redlock.finished_work_left(key, hold));
+        let reads = keys
+            .iter()
+            .map(|key| finished_work_left(redlock, key, hold));
         for (key, left) in keys.iter().zip(try_join_all(reads).await?) {
             if left.is_some_and(|left| self.outlasts(left, wait)) {
                 // Always reported, because an operator may have broken the lock to get this run.
