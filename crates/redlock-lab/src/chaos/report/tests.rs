@@ -71,12 +71,16 @@ fn warnings_are_the_output_of_a_junit_case_and_change_nothing_else() {
     let without = junit::render(judged.data());
     judged.judgement.caveats.push("<a> is spared".to_owned());
     let with = junit::render(judged.data());
-    let output = "<system-out>warning: &lt;a&gt; is spared\n</system-out>";
-    assert!(
-        with.contains(&format!("{output}</testcase>\n</testsuite>")),
-        "{with}"
+    let (before, output) = with.split_once("<system-out>").unwrap();
+    let (output, after) = output.split_once("</system-out>").unwrap();
+    assert_eq!(
+        output,
+        "warning: &lt;a&gt; is spared
+"
     );
-    assert_eq!(with.replace(output, ""), without);
+    let words = |xml: &str| Vec::from_iter(xml.split_whitespace()).concat();
+    let emptied = words(&[before, after].concat()).replace("></testcase>", "/>");
+    assert_eq!(emptied, words(&without).replace("></testcase>", "/>"));
 }
 
 /// The nodes are volatile by the scenario's key.
