@@ -7,7 +7,9 @@ use std::path::Path;
 use std::{env, fs};
 
 /// The pages outside of `docs/` to which pages and messages refer.
-const OTHER_PAGES: [&str; 3] = ["README.md", "CHANGELOG.md", "redlock.example.toml"];
+const OTHER_PAGES: [&str; 2] = ["CHANGELOG.md", "redlock.example.toml"];
+/// The summary for the registry, which repeats the README.
+const CRATE_README: &str = "crate-readme.md";
 /// The extensions of the files in `docs/` that are not pictures.
 const TEXT_EXTENSIONS: [&str; 3] = ["md", "yaml", "json"];
 
@@ -24,7 +26,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(fs::write(list, list_pages()?)?)
 }
 
-/// Returns the source of a slice of all pages.
+/// Returns the source of a slice of all pages, in reading order.
 fn list_pages() -> Result<String, Box<dyn Error>> {
     // The symbolic links in `manual/` bring the pages into the package. Git for Windows checks
     // them out as plain files.
@@ -35,13 +37,19 @@ fn list_pages() -> Result<String, Box<dyn Error>> {
     for entry in fs::read_dir(Path::new(root).join("docs"))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let extension = name.rsplit('.').next().unwrap_or_default();
-        if TEXT_EXTENSIONS.contains(&extension) && !name.starts_with('.') {
+        if TEXT_EXTENSIONS.contains(&extension) && !name.starts_with('.') && name != CRATE_README {
             pages.push(format!("docs/{name}"));
         }
     }
-    pages.sort_unstable();
+    pages.extend(OTHER_PAGES.map(String::from));
+    // The table of pages ends the README. Files that it does not link come last.
+    println!("cargo::rerun-if-changed={root}/README.md");
+    let readme = fs::read_to_string(Path::new(root).join("README.md"))?;
+    let position = |page: &str| readme.rfind(&format!("]({page})")).unwrap_or(usize::MAX);
+    pages.sort_by_cached_key(|page| (position(page), page.clone()));
+    pages.insert(0, "README.md".to_owned());
     let mut source = String::new();
-    for page in OTHER_PAGES.map(String::from).iter().chain(&pages) {
+    for page in &pages {
         let path = format!("/{root}/{page}");
         let text = format!("include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?}))");
         writeln!(source, "Page {{ path: {page:?}, text: {text} }},")?;
