@@ -1,8 +1,8 @@
 //! Single histories in which one client has an earlier configuration. Servers are letters, and
 //! `abc>abd` is a client with both lists.
 //!
-//! The tests named `two_holders_*` pin the limits in docs/safety.md, "Forgotten clients after a
-//! change of nodes".
+//! The tests named `two_holders_*` pin the limits in docs/safety.md, "Node lists and
+//! addresses".
 
 use super::*;
 
