@@ -20,6 +20,8 @@ pub(crate) struct Availability {
     pub(crate) share: f64,
     /// The time that `share` covers. If a quarantine has extended the run, only the gaps of that
     /// extension count, so that a longer wait never raises the share.
+    /// In a scenario with `recovery`, a `command` fault postpones that period by a quarantine, and
+    /// this time counts in full.
     pub(super) measured: Duration,
     /// The periods longer than [`HAND_OVER`] in which a client waited for a lock that no live
     /// client held. A lock of several resources is held while any of them is.
