@@ -149,7 +149,7 @@ pub(super) type VoterReply = (Server, Result<MasterReport, NodeFailure>);
 
 impl<V: DiscoveryProtocol> MasterDiscovery<V> {
     /// Creates a connector that has no voters yet. `limit` is the connect timeout, of which the
-    /// voters get half.
+    /// voters get half. A discovered voter that does not reply delays each reconnect by that half.
     pub(crate) fn new(
         voters: V,
         transport: Transport,
