@@ -13,6 +13,9 @@ const LAST_SUCCESS: &str = "redlock_job_last_success_timestamp_seconds";
 const LAST_TICK: &str = "redlock_job_last_tick_timestamp_seconds";
 
 /// How a tick has ended on this replica. `docs/monitoring.md` explains each label.
+///
+/// A replica whose clock is ahead counts future ticks too, and counts them again after its clock has
+/// been corrected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TickEnd {
     Succeeded,
