@@ -1,5 +1,5 @@
-//! The comparison in docs/safety.md: a plain Redlock and this library under the same faults, with
-//! an independent linearizability check of their histories.
+//! The comparison in docs/how-it-works.md: a plain Redlock and this library under the same faults,
+//! with an independent linearizability check of their histories.
 
 #[path = "../../examples/second_judge.rs"]
 mod second_judge;
