@@ -145,3 +145,16 @@ async fn a_key_of_another_type_is_no_holder_and_is_named_in_the_error() {
         assert!(error.to_string().contains("is not a lock"), "{error}");
     }
 }
+
+/// The denials report such a slot as free, because `MGET` does.
+#[tokio::test(start_paused = true)]
+async fn a_slot_of_another_type_is_attempted_once() {
+    let fleet = Fleet::new();
+    let redlock = ready_client(&fleet, 0).await;
+    for server in fleet.network.servers() {
+        server.execute(&["HSET", "redlock-quorum:slot:0:job", "field", "value"]);
+    }
+    let error = redlock.try_permit("job", 1).await.unwrap_err();
+    assert_matches!(error, LockError::NoQuorum { .. });
+    assert_eq!(redlock.stats().attempts.contended, 1);
+}
