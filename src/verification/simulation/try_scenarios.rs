@@ -4,6 +4,8 @@ use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use super::fleet_scenarios::{Fleet, NODES};
@@ -157,4 +159,35 @@ async fn a_slot_of_another_type_is_attempted_once() {
     let error = redlock.try_permit("job", 1).await.unwrap_err();
     assert_matches!(error, LockError::NoQuorum { .. });
     assert_eq!(redlock.stats().attempts.contended, 1);
+}
+
+/// All hosts try at once, over links of unequal lengths, and again as soon as the winner has
+/// released the permit. What the losers have left on the dealer must not refuse all of them.
+#[tokio::test(start_paused = true)]
+async fn simultaneous_tries_for_a_released_permit_have_one_winner() {
+    const HOSTS: usize = 4;
+    let mut without_winner = Vec::new();
+    for seed in 0..20 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let fleet = Fleet::with_nodes(NODES, seed);
+        let hosts = join_all((0..HOSTS).map(|host| ready_client(&fleet, host))).await;
+        for round in 0..20 {
+            for route in (0..HOSTS).flat_map(|host| (0..NODES).map(move |node| (host, node))) {
+                let delay = Duration::from_micros(random.random_range(100..12_000));
+                fleet.network.route(route).modify(|route| {
+                    route.delay_min = delay;
+                    route.delay_max = delay;
+                });
+            }
+            let name = format!("job {}", round / 5);
+            let tried = join_all(hosts.iter().map(|host| host.try_permit(&name, 1))).await;
+            let mut winners = Vec::from_iter(tried.into_iter().flatten());
+            assert!(winners.len() <= 1, "seed {seed}, round {round}");
+            match winners.pop() {
+                Some(winner) => winner.finish().await.unwrap(),
+                None => without_winner.push((seed, round)),
+            }
+        }
+    }
+    assert_eq!(without_winner, []);
 }
