@@ -15,7 +15,8 @@ const LOST_WRITES_SHARE: f64 = 0.1;
 /// The share of the servers that are Kvrocks in such a run.
 const KVROCKS_SHARE: f64 = 0.6;
 /// The time before which the restart of a node that was declared new can be missed: the 2 s that
-/// docs/servers.md states, counted from the node's first use at the start of the run.
+/// the rustdoc of `dangerous_allow_lost_writes` states, counted from the node's first use at the
+/// start of the run.
 const RESTARTS_NOTICED_FROM: Duration = Duration::from_millis(2200);
 
 /// The servers of a run that are Kvrocks.
