@@ -25,7 +25,7 @@ pub async fn serve(redlock: Redlock, socket: TcpListener, app: Router) -> anyhow
     let leader = tokio::spawn(async move {
         let leading = election.lead(async |leader| {
             while !leader.is_draining() {
-                send_batch(leader.fence()).await;
+                send_batch(leader.fencing_token()).await;
             }
         });
         leading.await
