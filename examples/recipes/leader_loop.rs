@@ -1,12 +1,12 @@
 use std::time::Duration;
 
-use redlock_quorum::{Error, Redlock};
+use redlock_quorum::{Error, FencingToken, Redlock};
 
 pub async fn relay_outbox(redlock: &Redlock) -> anyhow::Result<()> {
     let election = redlock.election("lock:outbox")?;
     let leading = election.lead(async |leader| {
         while !leader.is_draining() {
-            send_batch(leader.fence()).await;
+            send_batch(leader.fencing_token()).await;
         }
     });
     match leading.await {
@@ -16,6 +16,6 @@ pub async fn relay_outbox(redlock: &Redlock) -> anyhow::Result<()> {
     }
 }
 
-async fn send_batch(_term: i64) {
+async fn send_batch(_term: FencingToken) {
     tokio::time::sleep(Duration::from_secs(1)).await;
 }

@@ -44,7 +44,7 @@ fn a_lock_that_is_extended_after_a_missed_shorten_stays_exclusive_and_is_never_r
     );
 }
 
-/// docs/lock-types.md states both limits.
+/// The rustdoc of `TokenLock` and of its `shorten` states both limits.
 #[test]
 fn late_commands_can_revive_a_lock_and_undo_an_extension_that_follows_a_shorten() {
     let late_set = model(Network::Late, &[Extend])(Rule::Shipped);
