@@ -13,7 +13,8 @@ pub fn schedule_report(redlock: &Redlock) -> anyhow::Result<JoinHandle<()>> {
         .max_lateness(10 * MINUTE)
         .max_hold(HOUR)
         .run_every(24 * HOUR, async |tick, guard| {
-            println!("the report of {tick:?}, with token {}", guard.fence());
+            let fence = guard.fencing_token();
+            println!("the report of {tick:?}, with fencing token {fence}");
             anyhow::Ok(())
         })?;
     Ok(tokio::spawn(nightly))

@@ -1,7 +1,7 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use redlock_quorum::Redlock;
+use redlock_quorum::{FencingToken, Redlock};
 use tokio::task::JoinHandle;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -11,7 +11,7 @@ pub trait Invoices: Send + Sync + 'static {
     /// Returns an invoice that is due at `time`, and is not marked as done.
     fn next_due(&self, time: SystemTime) -> impl Future<Output = Result<Option<u64>>> + Send;
     /// Writes the invoice and marks it as done, in one fenced transaction.
-    fn write(&self, invoice: u64, fence: i64) -> impl Future<Output = Result<()>> + Send;
+    fn write(&self, invoice: u64, fence: FencingToken) -> impl Future<Output = Result<()>> + Send;
 }
 
 pub fn schedule_invoices(redlock: &Redlock, database: impl Invoices) -> Result<JoinHandle<()>> {
@@ -22,7 +22,7 @@ pub fn schedule_invoices(redlock: &Redlock, database: impl Invoices) -> Result<J
         .run_every(MINUTE, async move |tick, guard| {
             while let Some(invoice) = database.next_due(tick).await? {
                 ensure!(!guard.is_draining(), "stopped for a shutdown");
-                database.write(invoice, guard.fence()).await?;
+                database.write(invoice, guard.fencing_token()).await?;
             }
             Ok(())
         })?;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use redlock_quorum::testing::InProcessCluster;
-use redlock_quorum::{Drained, Redlock};
+use redlock_quorum::{Drained, FencingToken, Redlock};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -35,7 +35,7 @@ impl Invoices for Database {
         Ok((next < INVOICES).then_some(next))
     }
 
-    async fn write(&self, invoice: u64, _: i64) -> Result<()> {
+    async fn write(&self, invoice: u64, _: FencingToken) -> Result<()> {
         sleep(SECOND).await;
         let replica = self.replica;
         self.written.lock().unwrap().push(Row { invoice, replica });
