@@ -13,8 +13,8 @@ use std::time::Duration;
 /// for a different one.
 pub(super) const FREE_TIME_MAX: Duration = Duration::from_millis(400);
 
-/// How long a waiter may take to find a free lock by polling, as docs/how-it-works.md states. It is
-/// the longest poll interval, plus a second for node timeouts and round trips.
+/// How long a waiter may take to find a free lock by polling: the longest poll interval, plus a
+/// second for node timeouts and round trips.
 pub(super) const POLL_LATENCY_MAX: Duration = Duration::from_secs(16);
 
 #[derive(Default)]
