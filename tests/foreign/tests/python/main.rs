@@ -3,8 +3,8 @@
 //!
 //! Two of them are crates, and two are libraries from PyPI, with their default prefixes. Their Python environment is made
 //! by the first run under `target/tmp`, and reused by later runs, also offline. If Python or its registry is missing, the
-//! tests say so and leave these libraries out; `FOREIGN_CLIENTS=required` makes that a failure. `docs/platforms.md` has
-//! the table of all implementations.
+//! tests say so and leave these libraries out; `FOREIGN_CLIENTS=required` makes that a failure.
+//! docs/migrating.md, "Other libraries", has the table of all implementations.
 
 mod client;
 mod contend;
