@@ -1,7 +1,8 @@
 //! Aimed faults, which hit an instance of the service while it holds a lock. The dangerous moment
 //! is too short for a fault at a fixed time to find it. Does no IO.
 //!
-//! Aimed faults take turns, so that other instances are left to take the lock over.
+//! Aimed faults take turns, so that other instances are left to take the lock over. The *successor*
+//! is the instance with the first conflicting hold after the lock has expired.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
