@@ -1,5 +1,5 @@
 //! Simulated membership changes: the node lists that clients use during a change, and the operator
-//! who restarts the clients one by one, as docs/operations.md describes.
+//! who restarts the clients one by one, as docs/change-nodes.md describes.
 
 use std::ops::Range;
 use std::sync::Arc;

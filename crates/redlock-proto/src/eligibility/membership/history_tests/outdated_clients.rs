@@ -24,7 +24,7 @@ fn a_refused_service_with_the_old_list_costs_jobs_no_vote() {
 }
 
 /// `b` has a new id, so the nodes take one job with both lists for a new change. Pins a limit in
-/// docs/operations.md, with both of its remedies.
+/// docs/change-nodes.md, with both of its remedies.
 #[test]
 fn a_repeated_change_refuses_the_new_list_until_it_is_finished_or_forgotten() {
     let mut servers = Servers::after_changes(&["abc", "abd"]);
