@@ -12,6 +12,8 @@ use crate::types::FencingToken;
 pub enum FencedError {
     /// A later holder has read or written the data, so this holder has lost its lock. Nothing was
     /// changed. Stop the work; to repeat it, acquire the lock again and read the data again.
+    ///
+    /// If the current holder gets this error, a different lock uses the same stamp key.
     #[error(
         "a later holder has accessed the data: {stamp_key:?} has the fencing token {stamp}, and \
          ours is {token}; nothing was changed"
