@@ -35,22 +35,38 @@ measure() {
     case $1 in
     bench) make bench ARGS="--seconds ${BENCH_SECONDS:-300} --out $out" ;;
     compare) make compare && cp target/compare/* "$out" ;;
-    contention) transcript contention contention tasks processes && transcript waiters contention clients ;;
-    fleet) transcript fleet fleet --clients 1000 --only idle && transcript start fleet --clients 3000 --only start ;;
-    held) transcript held held_locks ;;
+    contention) record contention as_table contention tasks processes && record waiters as_table contention clients ;;
+    fleet) record fleet as_table fleet --clients 1000 --only idle && record start as_table fleet --clients 3000 --only start ;;
+    held) record held as_text held_locks ;;
     overload) cargo run -q --release -p redlock-bench --bin overload -- --out "$out" ;;
     *) echo "no part $1; the parts are: $PARTS" >&2 && exit 64 ;;
     esac
 }
 
-# transcript NAME PROGRAM ARGUMENT...: records a command and its output. Exit code 1 means a missed target.
-transcript() {
+# record NAME FORMAT PROGRAM ARGUMENT...: saves a command, and its output as FORMAT writes it. Exit code 1 means a missed target.
+record() {
     name=$1
-    program=$2
-    shift 2
+    format=$2
+    program=$3
+    shift 3
     command="cargo run -q --release -p redlock-bench --bin $program${1:+ -- $*}"
     output=$($command) || [ $? -eq 1 ]
-    printf '```console\n$ %s\n%s\n```\n' "$command" "$output" | save "$name"
+    printf 'Measured with `%s`:\n\n%s\n' "$command" "$(echo "$output" | $format)" | save "$name"
+}
+
+# Turns a report of src/verdicts.rs into a table of its figures. Targets and checks appear only if they are missed.
+as_table() {
+    printf '| case | figure | value |\n|---|---|---|\n'
+    perl -ne '$case = $1 if /^(\S.*)/;
+        ($figure, $value, $target) = /^  (\S.*?)\s{2,}(\S.*?)(?:\s{2,}(at .*))?$/ or next;
+        next if $value eq "ok";
+        $value .= "; target $target" if $target =~ /MISSED/;
+        print "| $case | $figure | $value |\n";
+        $case = ""'
+}
+
+as_text() {
+    printf '```text\n%s\n```\n' "$(cat)"
 }
 
 save() {
