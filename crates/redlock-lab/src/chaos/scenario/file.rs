@@ -1,11 +1,14 @@
 //! The tables of a scenario file as serde reads them, and their validation.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use redlock_quorum::internal::redact_rejected;
 use redlock_quorum::{Redlock, SettingsError};
-use serde::Deserialize;
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use toml::de::DeValue;
 use toml::{Spanned, Value};
 
@@ -44,7 +47,7 @@ struct ScenarioTable {
     _settings: Option<toml::Table>,
     #[serde(default)]
     work: WorkTable,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "fault_tables")]
     fault: Vec<Spanned<FaultTable>>,
     random: Option<RandomTable>,
 }
@@ -75,8 +78,29 @@ struct RandomTable {
     nodes: Field,
     clients: Field,
     spare: Field,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "fault_tables")]
     fault: Vec<Spanned<FaultTable>>,
+}
+
+/// Reads a list of faults. For `[fault]`, serde's own error would ask for "a sequence".
+fn fault_tables<'de, D: Deserializer<'de>>(
+    tables: D,
+) -> Result<Vec<Spanned<FaultTable>>, D::Error> {
+    struct FaultTables;
+
+    impl<'de> Visitor<'de> for FaultTables {
+        type Value = Vec<Spanned<FaultTable>>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("tables in double brackets, as in [[fault]]")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, tables: A) -> Result<Self::Value, A::Error> {
+            Vec::deserialize(SeqAccessDeserializer::new(tables))
+        }
+    }
+
+    tables.deserialize_seq(FaultTables)
 }
 
 /// Parses the scenario `name` from its `source`, and returns the first error.

@@ -32,6 +32,10 @@ fn scenario_errors_have_a_cause_and_a_location() {
         ),
         ("[work]\nhalt = \"1s\"", "t.toml:4:1: unknown field `halt`"),
         (
+            "[fault]\nnemesis = \"kill\"",
+            "t.toml:3:1: invalid type: map, expected tables in double brackets, as in [[fault]]",
+        ),
+        (
             "[[fault]]\nnemesis = \"kill\"",
             "t.toml:3:1: the nemesis \"kill\" needs for",
         ),
