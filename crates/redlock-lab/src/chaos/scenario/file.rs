@@ -92,7 +92,7 @@ fn fault_tables<'de, D: Deserializer<'de>>(
         type Value = Vec<Spanned<FaultTable>>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("tables in double brackets, as in [[fault]]")
+            f.write_str("tables in double brackets, as in [[fault]] or [[random.fault]]")
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, tables: A) -> Result<Self::Value, A::Error> {
