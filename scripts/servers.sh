@@ -12,6 +12,9 @@
 # installed from conda-forge, which needs micromamba.
 # apt is called with its own lists and sources, so that the configuration of this machine stays unchanged. apt checks
 # all downloads against Debian's signatures.
+#
+# For another server, choose a NAME, put its programs into target/servers/NAME/bin, and write a line such as `Redis 8.12.2`
+# into target/servers/NAME/version. Then run `make matrix SERVERS=NAME`.
 set -eu
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
@@ -35,7 +38,7 @@ END
 }
 
 # Versions without a source package. The script prints them, so that the list is not mistaken for a complete one.
-NOT_SHIPPED="valkey-7.2: neither Debian nor PyPI has its source"
+NOT_SHIPPED="redis-8.12, valkey-7.2, valkey-9.2: neither Debian, PyPI nor conda-forge has them"
 
 main() {
     case ${1:-} in
@@ -62,14 +65,14 @@ every() {
 reason=
 
 one() {
+    if program "$1" >/dev/null; then
+        say "$1: $(cat "$servers/$1/version"), built before"
+        return
+    fi
     line=$(catalogue | grep "^$1 ") || fail "there is no $1; scripts/servers.sh --list prints all names"
     # shellcheck disable=SC2086 # the fields of the line
     set -- $line
     name=$1 from=$2 package=$3 pattern=$4 suites=$5
-    if program "$name" >/dev/null; then
-        say "$name: $(cat "$servers/$name/version"), built before"
-        return
-    fi
     work=$servers/$name.work
     rm -rf "$work" "${servers:?}/$name"
     mkdir -p "$work/source"
