@@ -121,7 +121,8 @@ async fn a_password_read_from_a_pipe_is_reused_on_reconnect() {
 }
 
 /// Each token is an ACL user, and expires when the test deletes that user. Redis then closes the
-/// user's connections, as a cloud service does.
+/// user's connections, as a cloud service does. Redis 8.12 also closes a connection that has only
+/// subscribed as that user, so the test compares the connections before it deletes any user.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_live_connection_reauthenticates_before_its_credentials_expire() {
     let cluster = cluster();
@@ -174,13 +175,10 @@ async fn a_live_connection_reauthenticates_before_its_credentials_expire() {
         tokio::join!(replaced, async {
             give_back(redlock.lock("meanwhile").await.unwrap()).await;
         });
-        everywhere(
-            &cluster,
-            &["ACL", "DELUSER", &format!("token{}", number - 1)],
-        );
-        give_back(redlock.lock("afterwards").await.unwrap()).await;
         assert_eq!(connections_of(number), connections);
     }
+    everywhere(&cluster, &["ACL", "DELUSER", "token0", "token1"]);
+    give_back(redlock.lock("afterwards").await.unwrap()).await;
     give_back(guard).await;
 }
 
