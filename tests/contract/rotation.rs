@@ -179,7 +179,7 @@ async fn a_live_connection_reauthenticates_before_its_credentials_expire() {
     }
     everywhere(&cluster, &["ACL", "DELUSER", "token0", "token1"]);
     give_back(redlock.lock("afterwards").await.unwrap()).await;
-    give_back(guard).await;
+    outlives_its_ttl(&redlock, guard).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
