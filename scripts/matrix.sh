@@ -63,8 +63,8 @@ main() {
 }
 
 built() {
-    for server in $(sh scripts/servers.sh --list); do
-        if sh scripts/servers.sh --path "$server" >/dev/null 2>&1; then echo "$server"; fi
+    for file in target/servers/*/version; do
+        [ ! -f "$file" ] || basename "${file%/version}"
     done
 }
 

@@ -13,8 +13,8 @@
 # apt is called with its own lists and sources, so that the configuration of this machine stays unchanged. apt checks
 # all downloads against Debian's signatures.
 #
-# For another server, choose a NAME, put its programs into target/servers/NAME/bin, and write a line such as `Redis 8.12.2`
-# into target/servers/NAME/version. Then run `make matrix SERVERS=NAME`.
+# For another server, choose a NAME, put just its `*-server` and `*-cli` into target/servers/NAME/bin, and write a line such
+# as `Redis 8.12.2` into target/servers/NAME/version. Then run `make matrix SERVERS=NAME`.
 set -eu
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
