@@ -1,5 +1,5 @@
 #!/bin/sh
-# Measures everything that docs/alternatives.md and benches/RESULTS.md show, and writes the results into those pages.
+# Measures the tables and charts of docs/alternatives.md and benches/RESULTS.md, and writes them into those pages.
 #
 #   sh benches/figures.sh            all parts, in about 20 minutes on an otherwise idle Linux machine
 #   sh benches/figures.sh PART...    only these parts, as a trial: the pages say that all figures are from one commit
@@ -60,6 +60,7 @@ as_table() {
     perl -ne '$case = $1 if /^(\S.*)/;
         ($figure, $value, $target) = /^  (\S.*?)\s{2,}(\S.*?)(?:\s{2,}(at .*))?$/ or next;
         next if $value eq "ok";
+        for ($value) { s/ us$/ µs/; s/ x$/×/; s/ s (?=\d)/ s, / }
         $value .= "; target $target" if $target =~ /MISSED/;
         print "| $case | $figure | $value |\n";
         $case = ""'
