@@ -75,8 +75,9 @@ async fn the_others_finish_the_run(stop: impl AsyncFnOnce(Replica)) {
     let runner = rows()[0].replica;
     stop(replicas.remove(runner)).await;
 
-    // The next tick, and the rest of the work.
-    sleep(SECOND * (60 + 170)).await;
+    // A killed replica's lock lasts for a TTL, and a tick in that time is skipped. Whether there is one depends on the
+    // system's time, at which the cluster's clock starts. Then come the next tick, and the rest of the work.
+    sleep(SECOND * (10 + 60 + 170 + 1)).await;
     assert!(rows().iter().map(|row| row.invoice).eq(0..INVOICES));
     assert!(rows()[31..].iter().all(|row| row.replica != runner));
 }
