@@ -3,7 +3,7 @@
 //! it.
 //!
 //! 20,000 seeds:
-//! `SIM_SEEDS=20000 cargo test --profile sim --lib simulation::rolling_restarts -- --nocapture`
+//! `SIM_SEEDS=20000 cargo test --release --lib simulation::rolling_restarts -- --nocapture`
 
 use std::ops::Range;
 use std::sync::Arc;
