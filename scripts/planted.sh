@@ -1,29 +1,32 @@
 #!/bin/sh
 # Runs a command in a copy of the sources in which deliberate bugs can be planted: tests/planted.patch has the bugs, and
-# src/verification/planted.rs their names. Later runs build only what has changed.
+# src/verification/planted.rs their names. The copy shares the checkout's build of the dependencies, and later runs build
+# only what has changed.
 #
-#   scripts/planted.sh COMMAND...
+#   scripts/planted.sh [--cfg NAME] COMMAND...      compiles the workspace's own crates with that option
 #   scripts/planted.sh --edit        plants the bugs here, to mend the patch after a change of the code around them; then:
 #                                    git diff -U2 HEAD -- src crates >tests/planted.patch && git checkout HEAD -- src crates
 set -eu
 
 cd "$(dirname -- "$0")/.."
-if [ "$1" = --edit ]; then
-    exec git apply --3way tests/planted.patch
-fi
-target=${CARGO_TARGET_DIR:-$PWD/target}/planted
-copy=$target/sources
-mkdir -p "$copy"
-files=$(git ls-files --cached --others --exclude-standard | while read -r file; do [ ! -f "$file" ] || echo "$file"; done)
-now=$(echo "$files" | tr '\n' '\0' | xargs -0 cat | git hash-object --stdin)
-if [ "$(cat "$target/copied" 2>/dev/null)" != "$now" ]; then
-    rm -rf "$copy" "$target/copied"
-    mkdir -p "$copy"
-    echo "$files" | tar -cf - -T - | tar -xf - -C "$copy"
-    (cd "$copy" && GIT_CEILING_DIRECTORIES=$target git apply tests/planted.patch)
-    echo "$now" >"$target/copied"
-fi
-# Other flags are another build of everything.
-flags=${RUSTFLAGS:-plain}
-cd "$copy"
-CARGO_TARGET_DIR=$target/${flags##* } "$@"
+cfg=
+case $1 in
+    --edit) exec git apply --3way tests/planted.patch ;;
+    --cfg) cfg=$2 && shift 2 ;;
+esac
+mkdir -p "${CARGO_TARGET_DIR:=target}/planted/sources"
+target=$(cd "$CARGO_TARGET_DIR" && pwd)
+work=$target/planted
+
+# Git writes only the files that differ, so the others keep the times by which cargo finds a change.
+patched=$(export GIT_INDEX_FILE="$work/patched.index" && git read-tree HEAD && git add --all &&
+    git apply --cached tests/planted.patch && git write-tree)
+GIT_INDEX_FILE=$work/sources.index git --work-tree="$work/sources" read-tree --reset -u "$patched"
+
+# Cargo keeps a separate build of the workspace's crates for each path of a wrapper. Without one, it would mistake the
+# copy's crates for the checkout's. RUSTFLAGS would compile all dependencies again.
+wrapper=$work/rustc-${cfg:-plain}
+[ -x "$wrapper" ] || { printf '#!/bin/sh\nexec "$@" %s\n' "${cfg:+--cfg $cfg}" >"$wrapper" && chmod +x "$wrapper"; }
+cd "$work/sources"
+# With a target directory of its own, a program with planted bugs never replaces target/debug/redlock.
+RUSTC_WORKSPACE_WRAPPER=$wrapper CARGO_BUILD_BUILD_DIR=$target CARGO_TARGET_DIR=$work exec "$@"
