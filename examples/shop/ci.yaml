@@ -11,9 +11,8 @@ jobs:
       COMPOSE_PROJECT_NAME: shop
     steps:
       - uses: actions/checkout@v7
-        with: { submodules: true }
-      # The crate is not published, so this installs the CLI from a Git submodule in vendor/redlock-quorum.
-      - run: cargo install --locked --path vendor/redlock-quorum/crates/redlock-cli
+      # The crate is not published, so name your Git copy of redlock-quorum, and the commit that your service depends on.
+      - run: cargo install --locked --git https://git.example.com/you/redlock-quorum --rev COMMIT redlock-cli
       - run: docker build --tag shop:local .
       - run: docker compose up --detach
       # Exit code 1 is a violation, and 2 means that the service was not tested. Both fail the job.
