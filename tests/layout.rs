@@ -59,11 +59,26 @@ const ARROWS: &[(&str, &[&str])] = &[
             "wait",
         ],
     ),
+    (
+        "tries",
+        &[
+            "error",
+            "group",
+            "lease",
+            "monitoring",
+            "node",
+            "protocol",
+            "types",
+            "wait",
+        ],
+    ),
     ("fenced", &["config", "error", "lock", "types"]),
     ("from_redis_rs", &["config", "error"]),
     (
         "lock",
-        &["config", "counters", "error", "lease", "protocol", "types"],
+        &[
+            "config", "counters", "error", "lease", "protocol", "tries", "types",
+        ],
     ),
 ];
 

@@ -7,7 +7,7 @@ use crate::types::Claim;
 
 impl Coordinator {
     /// Counts and logs a call that is held back for the first time.
-    pub(super) fn record_held_back(&self) {
+    pub(crate) fn record_held_back(&self) {
         self.nodes.counters.record_held_back();
         if self.overload_warning.should_log(self.nodes.now()) {
             let node_timeout = self.settings().node_timeout();
@@ -19,7 +19,7 @@ impl Coordinator {
     }
 
     /// Builds the error of a call whose time has run out while it was held back.
-    pub(super) fn not_sent_error(&self, claim: &Claim) -> LockError {
+    pub(crate) fn not_sent_error(&self, claim: &Claim) -> LockError {
         let nodes = &self.nodes;
         let vote = NodeVote::Unknown(NodeFailure::NotSent);
         let votes = vec![vote; nodes.settings.quorum.node_count()];

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use super::acquire::wait_and_acquire;
-use super::attempt::{LockRequest, TokenLabel, attempt};
-use super::denials::{AttemptFailure, ImmediateRetry};
-use super::shared_lease::SharedLease;
-use super::{Coordinator, renewer};
 use crate::error::{LockError, NodeFailure, NodeVote};
+use crate::lease::{
+    AttemptFailure, Coordinator, ImmediateRetry, LockRequest, SharedLease, TokenLabel, attempt,
+    register_lease, wait_and_acquire,
+};
 use crate::protocol::{
     Attempt, DealEnd, TryAttempt, TryFailure, TryRoute, Vote, WaitMode, WaitReason,
 };
@@ -19,7 +18,7 @@ use crate::wait::Deal;
 /// # Errors
 ///
 /// Others hold the lock, or wait for it.
-pub(crate) async fn ask_dealer(
+pub(super) async fn ask_dealer(
     coordinator: &Coordinator,
     request: &LockRequest<'_>,
     deal: &mut Deal<'_>,
@@ -63,8 +62,8 @@ pub(crate) async fn ask_dealer(
 ///
 /// # Cancel safety
 ///
-/// Cancel safe, in the same way as [`lock`](super::lock).
-pub(crate) async fn try_once(
+/// Cancel safe, in the same way as [`lock`](crate::lease::lock).
+pub(super) async fn try_once(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,
     how: TryAttempt,
@@ -100,7 +99,7 @@ pub(crate) async fn try_once(
         }
     };
     if !is_token_lock {
-        renewer::register_lease(&lease, request.hold_options, request.cutoff)?;
+        register_lease(&lease, request.hold_options, request.cutoff)?;
     }
     Ok(lease)
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use futures::future::FutureExt as _;
 use tokio::time::timeout;
 
-use super::{Coordinator, LockRequest};
 use crate::error::LockError;
+use crate::lease::{Coordinator, LockRequest};
 use crate::protocol::{Admission, PermitStep, Permitted};
 use crate::types::Moment;
 use crate::types::sync::Notify;
 
 /// A try's permit, or its place among the callers that are held back. Dropping it frees both.
-pub(crate) struct TryPermit<'a> {
+pub(super) struct TryPermit<'a> {
     coordinator: &'a Coordinator,
     admission: Admission,
     /// `None` until the try is first held back.
@@ -20,7 +20,7 @@ pub(crate) struct TryPermit<'a> {
 }
 
 impl<'a> TryPermit<'a> {
-    pub(crate) fn new(coordinator: &'a Coordinator, began: Moment) -> Self {
+    pub(super) fn new(coordinator: &'a Coordinator, began: Moment) -> Self {
         Self {
             coordinator,
             admission: Admission::new(began),
@@ -30,7 +30,7 @@ impl<'a> TryPermit<'a> {
 
     /// Waits until the limiter allows an attempt, but not beyond `deadline`. If the try is held
     /// back, calls `before_wait` and advances `now`. Cancel safe.
-    pub(crate) async fn acquire(
+    pub(super) async fn acquire(
         &mut self,
         request: &LockRequest<'_>,
         deadline: Moment,
@@ -66,7 +66,7 @@ impl<'a> TryPermit<'a> {
         }
     }
 
-    pub(crate) fn give_back(&mut self) {
+    pub(super) fn give_back(&mut self) {
         if !self.admission.is_idle() {
             let queues = &self.coordinator.queues;
             queues.update(|local| local.leave_limiter(&mut self.admission));

@@ -1,18 +1,26 @@
-//! The loop of every acquisition that does not wait for a holder. It executes the steps that
-//! `TryState` returns.
+//! The IO side of a *try*: an acquisition that does not wait for a holder. The loop here executes the
+//! steps that `TryState` returns.
+
+mod admission;
+mod holder_query;
+mod occupancy;
+mod try_once;
 
 use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use super::holder_query::{query_holder, share_query};
 use crate::error::LockError;
 use crate::lease::{
-    AttemptFailure, Coordinator, Deal, LockRequest, SharedLease, TryPermit, ask_dealer,
-    refusal_error, resource_to_wait_for, try_once,
+    AttemptFailure, Coordinator, LockRequest, SharedLease, refusal_error, resource_to_wait_for,
 };
 use crate::protocol::{TryKind, TryState, TryStep, WaitReason};
 use crate::types::{Claim, LockValue, Resource};
+use crate::wait::Deal;
+
+use admission::TryPermit;
+use holder_query::{query_holder, share_query};
+use try_once::{ask_dealer, try_once};
 
 /// Acquires the lock if it is free. Fails with `Contended` only if the lock has a holder, or waiters
 /// have priority.

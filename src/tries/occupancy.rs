@@ -6,16 +6,16 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 
-use super::{Inspection, LockState};
 use crate::error::NodeFailure;
 use crate::group::NodeGroup;
+use crate::monitoring::{Inspection, LockState};
 use crate::node::inspect_slots;
 use crate::protocol::Occupancy;
 use crate::types::{Claim, LockValue, Resource, TRY_READERS_MAX};
 
 impl NodeGroup {
     /// Whether any key of a claim is held or, for a semaphore, whether all its permits are held.
-    pub(crate) async fn query_occupancy(&self, claim: &Claim) -> Occupancy {
+    pub(super) async fn query_occupancy(&self, claim: &Claim) -> Occupancy {
         let limit = self.settings.node_timeout();
         let keys = claim.resources().iter();
         let parts = join_all(keys.map(|key| self.query_key(key, limit))).await;
@@ -23,7 +23,7 @@ impl NodeGroup {
     }
 
     /// Whether one resource is held; `Unknown` after `limit`.
-    pub(crate) async fn query_key(&self, key: &Resource, limit: Duration) -> Occupancy {
+    pub(super) async fn query_key(&self, key: &Resource, limit: Duration) -> Occupancy {
         let reading = tokio::time::timeout(limit, self.read_occupancy(key));
         let read = reading.await;
         read.map_or(Occupancy::Unknown, |(occupancy, _)| occupancy)
@@ -31,7 +31,7 @@ impl NodeGroup {
 
     /// Like [`query_key`](Self::query_key), without a time limit. Also returns a holder, except
     /// for a semaphore.
-    pub(crate) async fn read_occupancy(&self, key: &Resource) -> (Occupancy, Option<LockValue>) {
+    pub(super) async fn read_occupancy(&self, key: &Resource) -> (Occupancy, Option<LockValue>) {
         let limit = self.settings.node_timeout();
         if key.slot_keys().len() > 0 {
             return (self.query_slots(key, limit).await, None);
