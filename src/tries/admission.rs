@@ -1,4 +1,4 @@
-//! The driver with which a try gets its permits from the attempt limiter.
+//! The driver with which a try gets its admissions from the attempt limiter.
 
 use std::sync::Arc;
 
@@ -7,19 +7,19 @@ use tokio::time::timeout;
 
 use crate::error::LockError;
 use crate::lease::{Coordinator, LockRequest};
-use crate::protocol::{Admission, PermitStep, Permitted};
+use crate::protocol::{Admission, AdmissionStep, Admitted};
 use crate::types::Moment;
 use crate::types::sync::Notify;
 
-/// A try's permit, or its place among the callers that are held back. Dropping it frees both.
-pub(super) struct TryPermit<'a> {
+/// A try's admission, or its place among the callers that are held back. Dropping it frees both.
+pub(super) struct TryAdmission<'a> {
     coordinator: &'a Coordinator,
     admission: Admission,
     /// `None` until the try is first held back.
     woken: Option<Arc<Notify>>,
 }
 
-impl<'a> TryPermit<'a> {
+impl<'a> TryAdmission<'a> {
     pub(super) fn new(coordinator: &'a Coordinator, began: Moment) -> Self {
         Self {
             coordinator,
@@ -36,23 +36,23 @@ impl<'a> TryPermit<'a> {
         deadline: Moment,
         now: &mut Moment,
         mut before_wait: impl FnMut(),
-    ) -> Result<Permitted, LockError> {
+    ) -> Result<Admitted, LockError> {
         let coordinator = self.coordinator;
-        let mut permitted = Permitted::AtOnce;
+        let mut admitted = Admitted::AtOnce;
         loop {
             let is_first = self.woken.is_none();
             let mut waker =
                 || Arc::clone(self.woken.get_or_insert_with(|| Arc::new(Notify::new())));
             let step = coordinator.queues.update(|local| {
-                local.request_permit(&mut self.admission, &mut waker, deadline, *now)
+                local.request_admission(&mut self.admission, &mut waker, deadline, *now)
             });
             let until = match step {
-                PermitStep::Attempt => return Ok(permitted),
-                PermitStep::GiveUp => return Err(coordinator.not_sent_error(request.claim)),
-                PermitStep::HoldBack(until) => until,
+                AdmissionStep::Attempt => return Ok(admitted),
+                AdmissionStep::GiveUp => return Err(coordinator.not_sent_error(request.claim)),
+                AdmissionStep::HoldBack(until) => until,
             };
             before_wait();
-            permitted = Permitted::AfterWaiting;
+            admitted = Admitted::AfterWaiting;
             if is_first {
                 coordinator.record_held_back();
             }
@@ -74,7 +74,7 @@ impl<'a> TryPermit<'a> {
     }
 }
 
-impl Drop for TryPermit<'_> {
+impl Drop for TryAdmission<'_> {
     fn drop(&mut self) {
         self.give_back();
     }

@@ -18,7 +18,7 @@ use crate::protocol::{TryKind, TryState, TryStep, WaitReason};
 use crate::types::{Claim, LockValue, Resource};
 use crate::wait::Deal;
 
-use admission::TryPermit;
+use admission::TryAdmission;
 use holder_query::{query_holder, share_query};
 use try_once::{ask_dealer, try_once};
 
@@ -43,7 +43,7 @@ pub(crate) async fn try_acquire(
     drain.check(request.cutoff)?;
     let mut now = nodes.now();
     let mut state = TryState::new(kind, claim, nodes.settings.node_timeout(), now);
-    let mut permit = TryPermit::new(coordinator, now);
+    let mut admission = TryAdmission::new(coordinator, now);
     let mut deal = Deal::new(queues, claim);
     let find_contended = || queues.update(|local| local.find_contended(claim));
     let mut step = match find_contended() {
@@ -60,10 +60,10 @@ pub(crate) async fn try_acquire(
                     Err(failure) => handle_failure(coordinator, &mut state, failure)?,
                 }
             }
-            TryStep::AwaitPermit(deadline) => {
-                let acquiring = permit.acquire(request, deadline, &mut now, || deal.give_back());
-                let permitted = acquiring.await?;
-                state.handle_permitted(permitted, now)
+            TryStep::AwaitAdmission(deadline) => {
+                let acquiring = admission.acquire(request, deadline, &mut now, || deal.give_back());
+                let admitted = acquiring.await?;
+                state.handle_admitted(admitted, now)
             }
             TryStep::Attempt(how) => match try_once(coordinator, request, how, &mut deal).await {
                 Ok(lease) => return Ok(lease),
@@ -85,7 +85,7 @@ pub(crate) async fn try_acquire(
                 step
             }
             TryStep::Pause(pause) => {
-                permit.give_back();
+                admission.give_back();
                 drain.interrupt(request.cutoff, sleep(pause)).await?;
                 now = nodes.now();
                 state.start(now)
