@@ -38,7 +38,7 @@ main() {
     # shellcheck disable=SC2086 # several arguments
     "${CARGO:-cargo}" build --quiet $TESTED --bin redlock --test contract
     library=$(sed -n 's/^version = "\([^"]*\)".*/\1/p' Cargo.toml)
-    git diff --quiet HEAD -- . ':!docs' ':!tests/released/api.txt' || library="$library, modified"
+    git diff --quiet HEAD -- . ':!docs' ':!tests/passes.txt' ':!tests/released/api.txt' || library="$library, modified"
     failed=
     for name in "$@"; do
         REDIS_SERVER=$(sh scripts/servers.sh --path "$name")

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs the README's two commands as a newcomer has them: on a clone of HEAD, in a minimal Debian 13 with only what the README
-# asks for, and as a user with sudo. As on many other machines, `sh` is bash, and the checkout's path has a space.
+# Runs the README's two commands as a newcomer has them: on a clone with the uncommitted changes, in a minimal Debian 13 with
+# only what the README asks for, and as a user with sudo. As on many other machines, `sh` is bash, and the checkout's path has
+# a space.
 #
 # Needs Linux, root and debootstrap. The system borrows this machine's Rust toolchain, name servers and trusted certificates.
 set -eu
@@ -35,6 +36,7 @@ create_system() {
     chroot "$root" useradd --create-home newcomer
     echo 'newcomer ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/newcomer"
     git clone --quiet --no-hardlinks "$(dirname -- "$0")/.." "$root$CHECKOUT"
+    git -C "$(dirname -- "$0")/.." diff --binary HEAD | git -C "$root$CHECKOUT" apply --allow-empty
     chroot "$root" chown -R newcomer: /home/newcomer
 }
 

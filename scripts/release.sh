@@ -1,10 +1,10 @@
 #!/bin/sh
-# `make release`: checks that the checkout describes one new version, and then runs all parts of scripts/deep.sh.
-# Tags and publishes nothing.
+# `make release`: checks that the checkout describes one new version, records its API, and runs the parts of
+# scripts/deep.sh that every release needs. Fails while any other part is stale. Tags and publishes nothing.
 set -eu
 
-# The files that the parts write. A resumed run finds them changed.
-RECORDED='docs/servers.md tests/released/api.txt'
+# The files that the checks write. A resumed run finds them changed.
+RECORDED='docs/servers.md tests/passes.txt tests/released/api.txt'
 
 main() {
     cd "$(dirname -- "$0")/.."
@@ -15,11 +15,14 @@ main() {
     grep -qF "This is version $version." README.md || fail "README.md must say: This is version $version."
     grep -m 1 '^## ' CHANGELOG.md | grep -qE "^## $version \([0-9]{4}-[0-9]{2}-[0-9]{2}\)$" ||
         fail "the first section of CHANGELOG.md must have the heading: ## $version ($(date +%F))"
-    sh scripts/deep.sh --release "$last_release"
+    # As in .ci/run, whose build this reuses.
+    CARGO_INCREMENTAL=0 make api RECORD=1
+    sh scripts/deep.sh --release
+    sh scripts/deep.sh --stale || fail "these parts are stale; make deep runs them"
     echo "release: $version has passed. Commit any changes of $RECORDED, and then run: git tag v$version"
 }
 
-# `make newcomer` tests a clone, and a tag names a commit.
+# A tag names a commit.
 check_committed() {
     # shellcheck disable=SC2046,SC2086 # a list of words
     changed=$(git status --porcelain -- . $(printf ':!%s ' $RECORDED))

@@ -8,34 +8,43 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// One part for each class of inputs, and named after it.
-const PARTS: [&str; 3] = ["proto", "code", "pages"];
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const DEEP: &str = include_str!("../scripts/deep.sh");
+
+/// Returns the script before its table of parts, the table, and the rest.
+fn pieces() -> [&'static str; 3] {
+    let (head, rest) = DEEP.split_once("<<'END'\n").unwrap();
+    let (parts, tail) = rest.split_once("END\n").unwrap();
+    [head, parts, tail]
+}
 
 struct Checkout(TempDir);
 
 impl Checkout {
+    /// A checkout with one part, `code`, which runs `part.sh`.
     fn new() -> Self {
-        Self::with_parts(
-            &PARTS
-                .map(|part| format!("{part} 1 {part} sh part.sh\n"))
-                .concat(),
-        )
+        Self::with_parts("code 1 .gitignore sh part.sh\n")
     }
 
     fn with_parts(parts: &str) -> Self {
         let checkout = Self(tempfile::tempdir().unwrap());
-        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
-        let deep = fs::read_to_string(scripts.join("deep.sh")).unwrap();
-        let (head, rest) = deep.split_once("<<'END'\n").unwrap();
-        let (_, tail) = rest.split_once("END\n").unwrap();
+        let [head, _, tail] = pieces();
         let deep = format!("{head}<<'END'\n{parts}END\n{tail}");
         checkout.write("scripts/deep.sh", &deep);
-        let timeout = fs::read_to_string(scripts.join("timeout.pl")).unwrap();
-        checkout.write("scripts/timeout.pl", &timeout);
+        checkout.write("scripts/timeout.pl", include_str!("../scripts/timeout.pl"));
         checkout.write(".gitignore", "/target");
+        checkout.write("tests/passes.txt", "");
         checkout.write("part.sh", "true");
         checkout.run("git init");
         checkout
+    }
+
+    /// Returns the names of the stale parts, separated by spaces.
+    fn stale(&self) -> String {
+        let (is_fresh, list) = self.run("sh scripts/deep.sh --stale 2>&1");
+        assert_eq!(is_fresh, list.is_empty(), "{list}");
+        let names = list.lines().map(|line| line.split(' ').next().unwrap());
+        names.collect::<Vec<_>>().join(" ")
     }
 
     fn write(&self, file: &str, text: &str) {
@@ -58,71 +67,114 @@ impl Checkout {
     }
 }
 
-fn parts_that_ran(output: &str) -> Vec<&'static str> {
-    let mut ran = PARTS.to_vec();
-    ran.retain(|part| output.contains(&format!("deep: {part}: ")));
-    ran
-}
-
-/// The bug: the tool's exit code for "no quorum", 69, also meant that a part lacked a program, and
-/// such a part did not fail the run.
+/// The tool's own exit codes, such as 69, must not be taken for a missing program.
 #[test]
-fn the_run_succeeds_only_if_its_part_has_passed() {
+fn only_a_part_that_has_passed_lets_the_run_succeed_and_leaves_a_pass() {
     let checkout = Checkout::new();
-    for (code, verdict) in [(0, "passed"), (69, "FAILED"), (99, "NOT RUN")] {
+    for (code, verdict) in [
+        (0, "passed"),
+        (69, "FAILED"),
+        (0, "passed"),
+        (99, "NOT RUN"),
+    ] {
         checkout.write("part.sh", &format!("exit {code}"));
         let (has_passed, table) = checkout.run("sh scripts/deep.sh code");
         assert!(table.contains(verdict), "{table}");
         assert_eq!(has_passed, code == 0, "{table}");
+        assert_eq!(checkout.stale().is_empty(), code == 0, "{table}");
     }
 }
 
+/// The real parts and inputs, in a checkout that has our files' names.
 #[test]
-fn a_part_runs_again_only_after_a_change_of_its_inputs() {
-    let checkout = Checkout::new();
-    checkout.run("sh scripts/deep.sh");
+fn a_change_makes_stale_the_parts_that_depend_on_it() {
+    let parts = pieces()[1].lines().map(|part| {
+        let fields: Vec<_> = part.split_whitespace().take(3).collect();
+        fields.join(" ") + " true\n"
+    });
+    let checkout = Checkout::with_parts(&parts.collect::<String>());
+    let (_, files) = checkout.run(&format!("git -C '{ROOT}' ls-files"));
+    for file in files.lines() {
+        let is_file = Path::new(ROOT).join(file).is_file();
+        if is_file && !checkout.0.path().join(file).exists() {
+            checkout.write(file, "");
+        }
+    }
+    assert!(checkout.run("sh scripts/deep.sh").0);
+    let library = "simulation schedules recovery maintenance released matrix docker package deny \
+        stores fork features lowest peers fuzz serve shop platforms image properties planted bench \
+        counts turns sim-bugs histories";
     for (changed, expected) in [
-        ("CHANGELOG.md", &PARTS[3..]),
-        ("docs/guide.md", &PARTS[2..]),
-        ("src/lib.rs", &PARTS[1..]),
-        ("crates/redlock-proto/src/lib.rs", &PARTS[..]),
+        ("docs/fencing.md", "package deny stores features"),
+        ("crates/redlock-proto/src/wait/state.rs", library),
+        (
+            "crates/redlock-proto/src/eligibility/state.rs",
+            &format!("{library} model matrix-rest"),
+        ),
     ] {
         checkout.write(changed, "new");
-        let (has_passed, output) = checkout.run("sh scripts/deep.sh");
-        assert!(has_passed, "{output}");
-        assert_eq!(parts_that_ran(&output), expected, "{changed}");
-        // Staging a file does not change it.
-        checkout.run("git add .");
+        assert_eq!(checkout.stale(), expected, "{changed}");
+        checkout.write(changed, "");
     }
 }
 
 #[test]
-fn a_release_skips_a_part_only_if_its_inputs_are_those_of_the_last_release() {
-    let lock_file = |version, sum| format!("version = \"{version}\"\n\nchecksum = \"{sum}\"\n");
+fn a_pass_outlasts_a_new_version_a_commit_and_what_the_checks_write() {
+    let checkout = Checkout::with_parts("all 1 . true\n");
+    let write_version = |version: &str, checksum: &str| {
+        let package = format!("version = \"{version}\"\n");
+        let member = format!("redlock-proto = {{ version = \"={version}\" }}\n");
+        let table = format!("<!-- begin: make matrix -->\n{version}\n<!-- end: make matrix -->");
+        checkout.write("Cargo.toml", &format!("{package}{member}"));
+        checkout.write("Cargo.lock", &format!("{package}checksum = {checksum}"));
+        checkout.write("README.md", &format!("This is version {version}."));
+        checkout.write("docs/servers.md", &table);
+        checkout.write("tests/released/api.txt", version);
+    };
+    write_version("0.1.0", "a");
+    checkout.run("sh scripts/deep.sh && git add . && rm -r target");
+    write_version("0.2.0", "a");
+    assert_eq!(checkout.stale(), "");
+    write_version("0.2.0", "b");
+    assert_eq!(checkout.stale(), "all");
+}
+
+#[test]
+fn a_part_depends_on_its_own_recipe_and_script_only() {
+    let checkout = Checkout::with_parts("a 1 part.sh make a\nb 1 part.sh true && make b\n");
+    checkout.write("Makefile", "a:; sh scripts/a.sh\nb:; true");
+    checkout.write("scripts/a.sh", "true");
     for (changed, text, expected) in [
-        ("Cargo.lock", lock_file("0.2.0", "a"), &PARTS[3..]),
-        ("docs/guide.md", "new".into(), &PARTS[2..]),
-        ("src/lib.rs", "new".into(), &PARTS[1..]),
-        ("Cargo.lock", lock_file("0.2.0", "b"), &PARTS[..]),
+        ("scripts/a.sh", "true again", "a"),
+        ("Makefile", "a:; sh scripts/a.sh\nb:; true again", "b"),
     ] {
-        let checkout = Checkout::new();
-        checkout.write("Cargo.lock", &lock_file("0.1.0", "a"));
-        checkout.run("git add .");
-        checkout.write(changed, &text);
-        let (has_passed, output) = checkout.run("sh scripts/deep.sh --release $(git write-tree)");
-        assert!(has_passed, "{output}");
-        assert_eq!(parts_that_ran(&output), expected, "{changed}");
-        assert_eq!(output.contains("skipped"), expected != PARTS, "{output}");
+        assert!(checkout.run("sh scripts/deep.sh").0);
+        checkout.write(changed, text);
+        assert_eq!(checkout.stale(), expected);
     }
 }
 
 #[test]
-fn only_a_release_runs_the_parts_that_write_files() {
-    let checkout = Checkout::with_parts("api 1 today touch recorded\ncode 1 code true\n");
-    let recorded = checkout.0.path().join("recorded");
-    assert!(checkout.run("sh scripts/deep.sh").0 && !recorded.exists());
-    checkout.run("sh scripts/deep.sh --release $(git write-tree)");
-    assert!(recorded.exists());
+fn only_a_pass_that_depends_on_the_outside_expires() {
+    let checkout = Checkout::with_parts("inside 1 part.sh true\noutside 1 part.sh+month true\n");
+    checkout.run("sh scripts/deep.sh");
+    for (days, expected) in [(29, ""), (31, "outside")] {
+        let date = format!("strftime q(%F), gmtime time - {days} * 86400");
+        checkout.run(&format!(
+            "perl -MPOSIX -i -pe 's/\\S+$/{date}/e' tests/passes.txt"
+        ));
+        assert_eq!(checkout.stale(), expected);
+    }
+}
+
+#[test]
+fn a_run_selects_only_stale_parts_and_a_release_only_its_own() {
+    let checkout = Checkout::with_parts("package 1 part.sh true\nmodel 1 part.sh true\n");
+    checkout.run("sh scripts/deep.sh --release");
+    assert_eq!(checkout.stale(), "model");
+    let (_, output) = checkout.run("sh scripts/deep.sh");
+    assert!(!output.contains("package"), "{output}");
+    assert_eq!(checkout.stale(), "");
 }
 
 #[test]
@@ -141,7 +193,7 @@ fn a_failure_names_the_seed_that_repeats_it() {
 /// Each part blocks until the other has opened the pipe.
 #[test]
 fn a_waiting_part_runs_beside_a_search_and_can_fail_the_run() {
-    let parts = "recovery 1 code cat pipe; exit 3\nsimulation 1 code echo >pipe\n";
+    let parts = "recovery 1 part.sh cat pipe; exit 3\nsimulation 1 part.sh echo >pipe\n";
     let (has_passed, output) = Checkout::with_parts(parts).run("mkfifo pipe && sh scripts/deep.sh");
     let (_, table) = output.split_once("verdict").unwrap();
     assert!(
