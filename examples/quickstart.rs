@@ -25,8 +25,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let guard = redlock.lock("lock:invoice:42").await?;
     println!("held by {}, {:?} left", guard.token(), guard.remaining());
 
-    let second = redlock.try_lock("lock:invoice:42").await.optional()?;
-    println!("somebody else gets: {second:?}");
+    match redlock.try_lock("lock:invoice:42").await.optional()? {
+        Some(second) => println!("somebody else gets: {}", second.token()),
+        None => println!("somebody else gets: None"),
+    }
 
     let waiter = tokio::spawn(redlock.lock("lock:invoice:42"));
     println!("two of five nodes die while the lock is held");

@@ -7,6 +7,14 @@ use super::LockError;
 pub trait OptionalExt<T>: sealed::Sealed {
     /// Returns `Ok(None)` if the try was refused with [`LockError::Contended`].
     ///
+    /// Match the result with `let … else`, `if let` or `match`, and work only where you have the
+    /// guard. **A result that is never matched does not lock.** The compiler accepts both of these
+    /// mistakes:
+    ///
+    /// - After `let _guard = redlock.try_lock(name).await.optional()?;`, the work also runs if the
+    ///   result is `None`, beside the holder.
+    /// - `.optional()?.is_some()` drops the guard, so the work runs after the release.
+    ///
     /// # Errors
     ///
     /// Any other error is returned unchanged, including [`LockError::Timeout`].
