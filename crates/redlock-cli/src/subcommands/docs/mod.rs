@@ -1,5 +1,7 @@
 //! `redlock docs`: prints and searches the manual, which is embedded at build time.
 
+mod search;
+
 use redlock_console::output::{self, Medium, Table, plain};
 use redlock_console::{Exit, Failure, Report};
 
@@ -18,6 +20,7 @@ const SCENARIOS: &[(&str, &str)] = &[];
 Examples:
   redlock docs                               # list the pages
   redlock docs quarantine                    # search the manual
+  redlock docs --kept-lock                   # search for an option
   redlock docs operations | less             # a page
   redlock docs operations restart            # a section
   redlock docs docs/operations.md \"Restart\"  # as a message spells it
@@ -26,9 +29,10 @@ Examples:
 pub(crate) struct Args {
     /// The page or built-in scenario, by its name or its path. Words that name neither are searched
     /// for. Without them, the pages are listed.
-    #[arg(value_name = "PAGE|WORD")]
+    #[arg(value_name = "PAGE|WORD", allow_hyphen_values = true)]
     page: Option<String>,
     /// The heading of a section, which is printed with its subsections.
+    #[arg(allow_hyphen_values = true)]
     section: Vec<String>,
 }
 
@@ -67,11 +71,12 @@ fn find(reference: &str, heading: &str) -> Result<String, String> {
     let anchor = anchor_of(&format!("{rest} {heading}"));
     // A reference that is pasted from a message can end with the punctuation of its sentence.
     let path = path.trim_end_matches(['.', ';', ':', ')']).to_lowercase();
+    let query = format!("{reference} {heading}");
     let mut pages = PAGES.iter();
     let Some(page) = pages.find(|page| page.name().eq_ignore_ascii_case(name_of(&path))) else {
         let scenario = find_scenario(name_of(&path)).filter(|_| anchor.is_empty());
         let found = scenario.map(str::to_owned);
-        let found = found.or_else(|| search(&format!("{reference} {heading}")));
+        let found = found.or_else(|| search::words(&query));
         return found.ok_or_else(list_choices);
     };
     if anchor.is_empty() {
@@ -79,7 +84,15 @@ fn find(reference: &str, heading: &str) -> Result<String, String> {
     }
     // A link has both an anchor and a heading.
     let found = page.section(&anchor).or_else(|| page.section(rest));
-    found.map(without_markers).ok_or_else(|| {
+    // A command can begin with the name of a page, as `nodes wait` and `run --wait` do.
+    let found = found.map(without_markers).or_else(|| {
+        if query.contains(" -") {
+            search::words(&query)
+        } else {
+            search::phrase(&query)
+        }
+    });
+    found.ok_or_else(|| {
         let name = page.name();
         let headings = page.headings();
         let headings = headings.iter().map(|heading| heading.text);
@@ -92,35 +105,6 @@ fn find_scenario(file: &str) -> Option<&'static str> {
     let wanted = file.trim_suffix(".toml");
     let found = SCENARIOS.iter().find(|(name, _)| *name == wanted);
     found.map(|(_, text)| *text)
-}
-
-/// Searches for the sections whose heading has all `words`, or else whose own text has them. Returns
-/// the only such section, or a list of several.
-fn search(words: &str) -> Option<String> {
-    let words = words.to_lowercase();
-    let has_words = |text: &str| {
-        let text = text.to_lowercase();
-        words.split_whitespace().all(|word| text.contains(word))
-    };
-    let sections = PAGES.iter().flat_map(|page| {
-        let headings = page.headings().into_iter();
-        headings.map(move |heading| (page, heading))
-    });
-    let (mut found, others): (Vec<_>, Vec<_>) = sections.partition(|(_, it)| has_words(it.text));
-    if found.is_empty() {
-        found = others;
-        found.retain(|(page, heading)| has_words(&without_markers(page.own_text(heading))));
-    }
-    match &found[..] {
-        [] => None,
-        [(page, heading)] => Some(without_markers(page.text_from(heading))),
-        _ => {
-            let commands = found.iter().map(|(page, heading)| {
-                format!("redlock docs {}#{}\n", page.name(), anchor_of(heading.text))
-            });
-            Some(commands.collect())
-        }
-    }
 }
 
 /// Removes the comments by which tests and scripts find their blocks.
