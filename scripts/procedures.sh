@@ -17,9 +17,11 @@ trap clean_up EXIT
 redlock() { "$tool" "$@"; }
 redis-cli() { timeout --foreground $WAIT_LIMIT "$client" -p "$(port "$host")" "${login[@]}" "$@"; }
 
-# Prints a block without its prompts. The arguments are the page, the block's name, and optionally a sed program that adapts it.
+# Prints a block, or the commands of a block that has prompts. The arguments are the page, the block's name, and optionally a
+# sed program that adapts it.
 block() {
-    sh "$root/scripts/named-block.sh" "$root/docs/${1}.md" "$2" | sed -E -e 's/^[$>] //' -e "${3-}"
+    sh "$root/scripts/named-block.sh" "$root/docs/${1}.md" "$2" |
+        awk 'NR == 1 { has_prompts = /^[$] / } !has_prompts || /^[$>] /' | sed -E -e 's/^[$>] //' -e "${3-}"
 }
 
 run_block() {
