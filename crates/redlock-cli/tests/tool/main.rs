@@ -62,6 +62,8 @@ mod run_interruptions;
 mod run_refusals;
 mod run_signals;
 #[cfg(target_os = "linux")]
+mod run_start;
+#[cfg(target_os = "linux")]
 mod sandbox;
 mod secrets;
 mod serve;

@@ -8,12 +8,12 @@ use std::fs::File;
 use std::io;
 use std::os::unix::net;
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use redlock_console::processes::{Descendants, Reaper, adopt_orphans};
 use redlock_console::signals::{ALL, Signals};
 use redlock_console::{Exit, Failure};
-use rustix::process::{Pid, Signal, getpid, setsid};
+use rustix::process::{Pid, Signal, getpid, setpgid, setsid};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use tokio::net::UnixStream;
 
@@ -145,10 +145,10 @@ fn spawn_command(args: &Args) -> io::Result<Spawned> {
 fn spawn_in_new_group(command: &mut Command) -> io::Result<Spawned> {
     let mut leader = own_executable_command()?;
     leader.arg("--version").stdout(std::process::Stdio::piped());
-    let mut leader = leader.process_group(0).spawn()?;
+    let mut leader = spawn_in_group(&mut leader, None)?;
     let _ = leader.kill();
     let group = Pid::from_child(&leader);
-    let spawned = command.process_group(group.as_raw_pid()).spawn();
+    let spawned = spawn_in_group(command, Some(group));
     let _ = leader.wait();
     Ok(Spawned {
         command: Pid::from_child(&spawned?),
@@ -160,11 +160,22 @@ fn spawn_in_new_group(command: &mut Command) -> io::Result<Spawned> {
 /// id has not passed to another program.
 #[cfg(not(target_os = "linux"))]
 fn spawn_in_new_group(command: &mut Command) -> io::Result<Spawned> {
-    let command = Pid::from_child(&command.process_group(0).spawn()?);
+    let command = Pid::from_child(&spawn_in_group(command, None)?);
     Ok(Spawned {
         command,
         group: Some(command),
     })
+}
+
+/// Spawns `command` in `group`, or else as the leader of a new group, and returns once it is a member.
+///
+/// `posix_spawn` may return before the child has set its group, and does so under QEMU. Like a shell,
+/// the parent therefore sets the group too.
+fn spawn_in_group(command: &mut Command, group: Option<Pid>) -> io::Result<Child> {
+    let child = command.process_group(Pid::as_raw(group)).spawn()?;
+    // Fails if the child has called `exec`, and so has already set its group.
+    let _ = setpgid(Some(Pid::from_child(&child)), group);
+    Ok(child)
 }
 
 fn close_standard_streams() -> io::Result<()> {
