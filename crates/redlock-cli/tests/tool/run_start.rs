@@ -18,3 +18,13 @@ fn the_command_starts_although_its_process_joins_its_group_late() {
     let scene = Scene::new(1);
     run_with_late_children(&scene, "", "exit 7").ends(7);
 }
+
+/// The process exits with 127 before it executes anything. That must not pass for the command's own code.
+#[test]
+fn a_start_that_fails_after_the_spawn_is_reported() {
+    let scene = Scene::new(1);
+    let failed = run_with_late_children(&scene, "FAILING=run-exec", "true");
+    failed.tells(71, "…could not start the command…");
+    scene.assert_no_keys();
+    scene.script("run k", "exit 127").finish().quietly(127);
+}

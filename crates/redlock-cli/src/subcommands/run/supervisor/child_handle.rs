@@ -8,7 +8,7 @@ use std::io;
 use std::mem::DropGuard;
 use std::os::unix::net;
 use std::os::unix::process::CommandExt as _;
-use std::process::Child;
+use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
 use nix::unistd::{self, getpgid, getpgrp, tcgetpgrp};
@@ -19,15 +19,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
+use super::exec_shim::{self, ExecOutcome};
 use super::guardian_driver::GuardianDriver;
 use super::guardian_protocol::{Channel, CommandExit, Delivery, FromGuardian, GoAhead, ToGuardian};
 use super::guardian_state::Event;
 use super::job::EnvVariable;
+use super::now;
 use super::platform::{
     is_trusted_peer, own_executable_command, random_socket_name, remove_socket, socket_address,
 };
 use super::policy::GuardianConfig;
-use super::{exec_shim, now};
 
 /// The environment variable that holds the lock's resource name.
 const RESOURCE_VARIABLE: &str = "REDLOCK_RESOURCE";
@@ -37,12 +38,14 @@ const FENCING_TOKEN_VARIABLE: &str = "REDLOCK_FENCING_TOKEN";
 
 /// How long the guardian may take to start and connect, even on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// The exit code of a child that fails after `posix_spawn` has returned. POSIX reports no reason.
+const SPAWN_FAILED: i32 = 127;
 
 /// A handle to the running command and its guardian process.
 #[derive(Debug)]
 pub(super) struct Command {
     channel: Channel,
-    /// The socket that receives the error number if `exec` of the command fails.
+    /// The socket on which `run-exec` reports the [`ExecOutcome`].
     listener: net::UnixListener,
     socket: String,
     program: OsString,
@@ -179,13 +182,21 @@ impl Command {
         self.substitute = Some(GuardianDriver::new(config, descendants));
     }
 
-    /// Returns the failure if the process ended because the command could not be executed.
-    pub(super) fn exec_failure(&self) -> Option<Failure> {
-        let source = exec_shim::receive_exec_error(&self.listener)?;
-        Some(Failure::Command {
-            program: self.program.clone(),
-            source,
-        })
+    /// Returns the failure if the process ended with `status` because the command could not be
+    /// executed.
+    pub(super) fn exec_failure(&self, status: Option<ExitStatus>) -> Option<Failure> {
+        let code = status.and_then(|status| status.code());
+        match exec_shim::receive_outcome(&self.listener) {
+            ExecOutcome::Failed(source) => Some(Failure::Command {
+                program: self.program.clone(),
+                source,
+            }),
+            ExecOutcome::NotReached if code == Some(SPAWN_FAILED) => Some(Failure::System {
+                action: "start the command",
+                source: io::Error::other("its process failed before it could execute the program"),
+            }),
+            ExecOutcome::NotReached | ExecOutcome::Executed => None,
+        }
     }
 
     /// Returns how a signal that we have received reaches the command.

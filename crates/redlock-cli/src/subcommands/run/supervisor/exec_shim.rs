@@ -1,5 +1,7 @@
 //! The hidden `run-exec` subcommand, which runs first in the command's process. It asks the kernel
 //! to kill the process when its parent dies, and then calls `exec` on the command.
+//!
+//! It connects to `redlock run` before the `exec`, and sends the error number if that call fails.
 
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
@@ -14,7 +16,7 @@ use rustix::process::{Pid, getppid};
 use super::platform::{die_with_parent, is_trusted_peer, socket_address};
 
 /// Timeout for reading the error number of a failed `exec` from the socket. The read should not
-/// block, because `run-exec` writes the number right after connecting.
+/// block, because both `exec` and the exit of `run-exec` close the connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The environment variables in which systemd passes a pid. `LISTEN_PID` names the process that
@@ -61,9 +63,11 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
             process.env(name, std::process::id().to_string());
         }
     }
+    // Connecting and sending fail if `redlock run` has died.
+    let stream = socket_address(&socket).and_then(|address| UnixStream::connect_addr(&address));
     let error = process.exec();
-    // Sending fails if `redlock run` has died.
-    let _ = send_exec_error(&socket, &error);
+    let number = error.raw_os_error().unwrap_or_default().to_string();
+    let _ = stream.and_then(|mut stream| stream.write_all(number.as_bytes()));
     Ok(Failure::Command {
         program: program.clone(),
         source: error,
@@ -71,14 +75,18 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     .exit())
 }
 
-fn send_exec_error(socket: &str, error: &io::Error) -> io::Result<()> {
-    let number = error.raw_os_error().unwrap_or_default();
-    UnixStream::connect_addr(&socket_address(socket)?)?.write_all(number.to_string().as_bytes())
+/// How far the command's process has got.
+#[derive(Debug)]
+pub(super) enum ExecOutcome {
+    /// `run-exec` has not connected.
+    NotReached,
+    Failed(io::Error),
+    Executed,
 }
 
-/// Receives the error of a failed `exec` from `listener`. `None` if the process ended for another
-/// reason.
-pub(super) fn receive_exec_error(listener: &UnixListener) -> Option<io::Error> {
+/// Receives the report of `run-exec` from `listener`, once the command's process has ended.
+pub(super) fn receive_outcome(listener: &UnixListener) -> ExecOutcome {
+    let mut outcome = ExecOutcome::NotReached;
     while let Ok((mut stream, _)) = listener.accept() {
         if !is_trusted_peer(&stream, None) {
             continue;
@@ -88,8 +96,9 @@ pub(super) fn receive_exec_error(listener: &UnixListener) -> Option<io::Error> {
         let mut number = String::new();
         let _ = stream.read_to_string(&mut number);
         if let Ok(number) = number.parse::<i32>() {
-            return Some(io::Error::from_raw_os_error(number));
+            return ExecOutcome::Failed(io::Error::from_raw_os_error(number));
         }
+        outcome = ExecOutcome::Executed;
     }
-    None
+    outcome
 }

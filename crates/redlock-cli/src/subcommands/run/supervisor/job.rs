@@ -113,7 +113,9 @@ impl Job<'_> {
             }
         }
         events.is_ending |= state.is_last();
-        command.exec_failure().map_or(Ok(state.ending()), Err)
+        let ending = state.ending();
+        let failure = command.exec_failure(ending.exit_status());
+        failure.map_or(Ok(ending), Err)
     }
 
     fn perform(
