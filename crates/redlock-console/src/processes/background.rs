@@ -23,8 +23,8 @@ pub struct Background {
 }
 
 impl Background {
-    /// Divides the result of a search. `session` is the one in which the command has started.
-    pub(super) async fn of(found: Vec<Process>, session: Option<i32>) -> Self {
+    /// Divides the result of a search. `sessions` are those of the command.
+    pub(super) async fn of(found: Vec<Process>, sessions: Option<[i32; 2]>) -> Self {
         if found.is_empty() {
             let has_children = peek_children(WaitId::All) != Children::None;
             return Self {
@@ -33,8 +33,8 @@ impl Background {
             };
         }
         let has_left_session = |process: &Process| {
-            let sessions = process.session.zip(session);
-            sessions.is_some_and(|(own, original)| own != original)
+            let known = process.session.zip(sessions);
+            known.is_some_and(|(own, of_command)| !of_command.contains(&own))
         };
         let mut pace = Pace::default();
         let mut inputs = Inputs::new();
@@ -60,7 +60,7 @@ impl Background {
         }
     }
 
-    /// Returns the names of a script's background work. That stays in the command's session, and a
+    /// Returns the names of a script's background work. That stays in a session of the command, and a
     /// daemon does not. Children that cannot be found count as work.
     ///
     /// So does work that has exited, until it is reaped: a signal may have ended it, or it may have
