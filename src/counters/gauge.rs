@@ -1,5 +1,5 @@
-//! Gauges, whose values the process keeps itself. A recorder is only ever told the new value,
-//! because those for StatsD and OpenTelemetry keep no sum, and so cannot apply an increment.
+//! Gauges that count, whose values the process keeps itself. A recorder is only ever told the new
+//! value, because those for StatsD and OpenTelemetry keep no sum, and so cannot apply an increment.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -43,23 +43,15 @@ impl Gauge {
 
     /// Reports the current value, so that the time series exists.
     pub(super) fn register(&self) {
-        self.update(|value| value);
+        self.add(0.0);
     }
 
-    pub(super) fn add(&self, change: f64) {
-        self.update(|value| value + change);
-    }
-
-    pub(super) fn set(&self, value: f64) {
-        self.update(|_| value);
-    }
-
-    fn update(&self, change: impl Fn(f64) -> f64) {
+    pub(super) fn add(&self, amount: f64) {
         // The watchdog's own connections do not count.
         if !cfg!(feature = "metrics") || is_thread_muted() {
             return;
         }
-        let change = |bits| change(f64::from_bits(bits)).to_bits();
+        let change = |bits| (f64::from_bits(bits) + amount).to_bits();
         let mut bits = change(self.bits.update(AcqRel, Acquire, change));
         loop {
             self.series
@@ -83,5 +75,23 @@ impl Drop for Gauge {
                 gauges.remove(&self.id);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::counters::JobCounters;
+
+    #[test]
+    fn the_name_of_a_periodic_job_does_not_outlast_its_counters() {
+        let counters = JobCounters::register("order:4711");
+        counters.record_due_tick(Duration::from_secs(1));
+        counters.record_success_time(Duration::from_secs(2));
+        drop(counters);
+        let gauges = GAUGES.lock().unwrap();
+        assert!(gauges.keys().all(|(_, name)| &**name != "order:4711"));
     }
 }

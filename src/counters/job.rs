@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::gauge::Gauge;
 use super::metrics::{MetricUpdate, Series};
 
 /// The label that names a job. It is not called `job`, which Prometheus uses for the scrape target.
@@ -54,7 +53,8 @@ impl TickEnd {
     }
 }
 
-/// The time series of one periodic job.
+/// The time series of one periodic job. Only the recorder keeps its timestamps, because a program may
+/// name a job after each of its orders.
 pub(crate) struct JobCounters {
     name: Arc<str>,
 }
@@ -64,7 +64,7 @@ impl JobCounters {
     /// that never succeeds.
     pub(crate) fn register(name: &str) -> Self {
         let this = Self { name: name.into() };
-        Gauge::new(LAST_SUCCESS, NAME_LABEL, &this.name).register();
+        this.update_gauge(LAST_SUCCESS, MetricUpdate::RegisterGauge);
         for end in TickEnd::ALL {
             this.record_ticks(end, 0);
         }
@@ -81,12 +81,16 @@ impl JobCounters {
     /// Records that `tick`, a time since 1970, is due. A run that ends with its process counts no
     /// outcome, so only this gauge shows that ticks pass.
     pub(crate) fn record_due_tick(&self, tick: Duration) {
-        Gauge::new(LAST_TICK, NAME_LABEL, &self.name).set(tick.as_secs_f64());
+        self.update_gauge(LAST_TICK, MetricUpdate::Gauge(tick.as_secs_f64()));
     }
 
     /// `now` is the time since 1970.
     pub(crate) fn record_success_time(&self, now: Duration) {
-        Gauge::new(LAST_SUCCESS, NAME_LABEL, &self.name).set(now.as_secs_f64());
+        self.update_gauge(LAST_SUCCESS, MetricUpdate::Gauge(now.as_secs_f64()));
+    }
+
+    fn update_gauge(&self, metric: &'static str, change: MetricUpdate) {
+        Series::new(metric, Some((NAME_LABEL, &self.name)), &[]).update(change);
     }
 
     /// Starts counting a tick that this replica has claimed.
