@@ -76,8 +76,7 @@ impl SharedLease {
         let (outcome, fanout) = self.set_final_expiry(state, &ended, now).await;
         match outcome {
             LeaveOutcome::Kept => {
-                let retries = Retries::UntilRivalsRollBack;
-                round.restore_where_denied(nodes, fanout, &ended, retries, |_| {});
+                round.restore_where_denied(nodes, fanout, &ended, Retries::UntilRivalsRollBack);
                 Ok(())
             }
             LeaveOutcome::Elapsed => {
