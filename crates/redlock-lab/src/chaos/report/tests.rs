@@ -83,6 +83,13 @@ fn warnings_are_the_output_of_a_junit_case_and_change_nothing_else() {
     assert_eq!(emptied, words(&without).replace("></testcase>", "/>"));
 }
 
+#[test]
+fn the_root_of_junit_has_the_total_time() {
+    let xml = junit::render(Judged::new(run(1)).data());
+    let root = xml.lines().find(|line| line.starts_with("<testsuites"));
+    assert!(root.unwrap().contains(" time=\"60.000\""), "{xml}");
+}
+
 /// The nodes are volatile by the scenario's key.
 #[test]
 fn volatile_nodes_get_advice_on_the_flag_only_if_the_run_could_have_had_it() {
