@@ -43,7 +43,7 @@ impl Recovery<'_> {
             .filter(|hold| hold.until > just_before(now).start && !self.may_be_kept(hold))
             .any(|hold| {
                 let length = self.judged_length(hold);
-                if hold.until > now {
+                if self.is_open(hold) {
                     length < self.hold_limit()
                 } else {
                     length >= self.planned
@@ -51,12 +51,12 @@ impl Recovery<'_> {
             })
     }
 
-    fn hold_limit(&self) -> Duration {
+    pub(super) fn hold_limit(&self) -> Duration {
         2 * self.planned
     }
 
     /// The key of a killed holder rightly blocks its lock for a TTL.
-    fn is_too_long(&self, hold: &ObservedHold) -> bool {
+    pub(super) fn is_too_long(&self, hold: &ObservedHold) -> bool {
         self.judged_length(hold) >= self.hold_limit()
             && hold.orphaned_at.is_none()
             && !self.may_be_kept(hold)
