@@ -1,5 +1,7 @@
 //! The search for a deadlock that a timeout ends: overlong holds at the same time, each of whose
 //! holders waits for another of the locks.
+//!
+//! Separate slow jobs of one instance can look the same, so `--kept-lock` leaves a lock out.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,7 +10,7 @@ use std::time::Duration;
 use redlock_console::output::percentile;
 
 use super::super::lock_usage::Usage;
-use super::{MARGIN, Recovery, Stall, StallKind};
+use super::{MARGIN, Recovery, Stall, StallKind, kept_lock_flag};
 use crate::chaos::service::hold::{Mode, ObservedHold};
 use crate::chaos::service::locks::group_of;
 
@@ -49,8 +51,14 @@ impl<'a> Recovery<'a> {
                     self.awaited_lock(hold, &cycle, end)?.escape_debug(),
                 );
             }
-            text += " acquire locks in one order, or together with `lock_all`; if these were separate \
-                     slow jobs, keep their work below a second for this test";
+            let groups = BTreeSet::from_iter(cycle.iter().map(|hold| self.group(hold).name()));
+            let flags = Vec::from_iter(groups.iter().map(|group| kept_lock_flag(group)));
+            text += &format!(
+                " acquire locks in one order, or together with `lock_all`. If these were separate slow \
+                 jobs, keep their work below a second for this test, or pass `{}`, which leaves these \
+                 locks out of this search, but also excuses a leak of them",
+                flags.join(" "),
+            );
             Some(Stall {
                 kind: StallKind::Deadlock,
                 period: self.clip(&(start..until)),
@@ -65,6 +73,7 @@ impl<'a> Recovery<'a> {
         let holds = self.log.service.locks.holds().iter();
         holds
             .filter(|hold| hold.is_released && self.judged_length(hold) >= DEADLOCK_MIN)
+            .filter(|hold| !self.is_declared_kept(hold))
             .collect()
     }
 

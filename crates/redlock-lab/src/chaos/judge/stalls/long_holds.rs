@@ -6,11 +6,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use redlock_console::output::setting;
-use redlock_console::quote;
 
-use super::{Recovery, Stall, StallKind, just_before};
+use super::{Recovery, Stall, StallKind, just_before, kept_lock_flag};
 use crate::chaos::service::hold::ObservedHold;
-use crate::chaos::service::locks::group_of;
 
 /// Callers *wait* if they ask again after this time. The attempts of a single try, on each node and
 /// after a collision, follow each other more closely.
@@ -64,10 +62,9 @@ impl Recovery<'_> {
 
     /// Whether a token or the user has said that this key may stay for good.
     fn may_be_kept(&self, hold: &ObservedHold) -> bool {
-        let mut named = self.scenario.kept_locks.iter();
         hold.is_work_finished
             || self.log.service.locks.is_election(hold.name())
-            || named.any(|name| name == hold.name() || *name == group_of(hold.name()))
+            || self.is_declared_kept(hold)
     }
 
     /// Returns the instances that have waited for the end of a hold.
@@ -106,9 +103,9 @@ impl Recovery<'_> {
             text += &self.describe_other_locks(instance, hold.name(), &just_before(period.end));
         }
         text += &format!(
-            ". Pass `--kept-lock {}` if it may be held for good, or raise the scenario's `recovery` \
+            ". Pass `{}` if it may be held for good, or raise the scenario's `recovery` \
              if the work can take {}",
-            quote(&group.escape_debug().to_string()),
+            kept_lock_flag(group),
             setting(self.hold_limit()),
         );
         Stall { kind, period, text }
