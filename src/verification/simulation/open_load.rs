@@ -35,7 +35,7 @@ impl Call {
     /// A call with the default settings, for a lock of its own that it releases at once.
     pub(super) fn new(kind: LockKind) -> Self {
         let options = AcquireOptions {
-            max_wait: SECOND * 30,
+            max_wait: SECOND * 35,
             ttl: SECOND * 10,
             keep_alive: true,
             retry: Retry::default(),

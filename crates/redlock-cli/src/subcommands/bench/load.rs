@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 /// Precision of the histograms, in significant digits.
 const SIGNIFICANT_DIGITS: u8 = 3;
 /// How long a task waits for a lock before it counts a failure. Equals the client's default.
-const MAX_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(35);
 
 /// A running set of benchmark tasks. Dropping it aborts the tasks, which releases their locks.
 pub(super) struct LoadGenerator {
