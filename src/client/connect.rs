@@ -253,6 +253,11 @@ impl Settings {
                 "key_prefix has quotes around it, which are a part of each lock's name: a client without them shares no lock with this one"
             );
         }
+        // The tool prints the log of the module `config`, so cron would mail a warning from there.
+        #[cfg(feature = "config")]
+        for key in &self.stray_keys {
+            tracing::warn!("check the settings file: {key}");
+        }
         Redlock {
             coordinator: Coordinator::start(self, env, network),
         }
