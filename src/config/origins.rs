@@ -80,6 +80,7 @@ fn is_about_a_whole_file(error: &SettingsError) -> bool {
     matches!(
         error.reason(),
         SettingsError::Syntax { .. }
+            | SettingsError::NestedTable { .. }
             | SettingsError::File {
                 setting: "file",
                 ..

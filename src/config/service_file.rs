@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use super::Setting;
 use super::origins::SettingOrigins;
 use super::redact::{QUOTED_CHARS_MAX, redact_rejected};
-use crate::error::SettingOrigin;
+use crate::error::{SettingOrigin, SettingsError};
 
 /// The table that has the settings in a service's own file.
 pub(super) const SERVICE_TABLE: &str = "redlock";
@@ -102,6 +102,13 @@ impl StrayKind {
 }
 
 impl StrayKey {
+    /// Returns the error for a nested table in a file that has no top-level one.
+    pub(super) fn nested_table_error(&self) -> Option<SettingsError> {
+        let name = self.path.clone();
+        let error = SettingsError::NestedTable { name }.with_origin(&self.origin);
+        (self.kind == StrayKind::NestedTable).then_some(error)
+    }
+
     /// Whether another place has set the key's setting, so that the key is not meant for locks.
     pub(super) fn is_superseded(&self, origins: &SettingOrigins) -> bool {
         match self.kind {

@@ -80,6 +80,16 @@ pub enum SettingsError {
         /// The setting that was probably meant.
         nearest: Option<String>,
     },
+    /// A file has its settings in a `redlock` table inside another table, such as a profile. The
+    /// library cannot know which profile applies.
+    #[error(
+        "[{name}]: only a top-level [redlock] table is read, because the profile in use is not \
+         known; move these settings there, or into a file of their own"
+    )]
+    NestedTable {
+        /// The name of the table, such as `default.redlock`, redacted.
+        name: String,
+    },
     /// Two mutually exclusive settings were given in one source.
     #[error("{setting}: given together with {other}; must be one of them")]
     Conflict {
@@ -204,6 +214,7 @@ impl SettingsError {
             Self::Unknown { name, .. } => name,
             Self::Resource { .. } => "resource",
             Self::At { .. }
+            | Self::NestedTable { .. }
             | Self::NoCryptoProvider
             | Self::Syntax { .. }
             | Self::Runtime { .. } => "",
