@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use super::Redlock;
 use crate::clock::SystemEnv;
+#[cfg(feature = "config")]
+use crate::config::FILE_VARIABLE;
 use crate::config::{NodeOptions, RedlockBuilder, Settings, check_runtime};
 #[cfg(feature = "config")]
 use crate::error::SettingOrigin;
@@ -114,6 +116,9 @@ impl Redlock {
     /// Connects with settings from environment variables. `REDLOCK_NODES` is a comma-separated list
     /// of URLs; [`RedlockBuilder::environment`] describes the other variables.
     ///
+    /// Unlike the `redlock` command, this function does not read the file that `REDLOCK_CONFIG`
+    /// names. It logs a warning if that variable is set.
+    ///
     /// # Errors
     ///
     /// The first invalid setting, with the name of its variable.
@@ -123,6 +128,12 @@ impl Redlock {
     /// Cancel safe; dropping the future closes all connections.
     #[cfg(feature = "config")]
     pub async fn from_env() -> Result<Self, SettingsError> {
+        if std::env::var_os(FILE_VARIABLE).is_some_and(|path| !path.is_empty()) {
+            tracing::warn!(
+                "from_env does not read the file in REDLOCK_CONFIG, but the `redlock` command \
+                 does; the two exclude each other only if they have the same nodes and key_prefix"
+            );
+        }
         let connected = Self::builder().environment().connect().await;
         connected.map_err(|error| {
             if error != SettingsError::NoNodes {
@@ -261,5 +272,33 @@ impl Settings {
         Redlock {
             coordinator: Coordinator::start(self, env, network),
         }
+    }
+}
+
+#[cfg(all(test, feature = "config"))]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// The test starts itself again, because only a process of its own may have the variable and the
+    /// log subscriber.
+    #[tokio::test]
+    async fn settings_that_the_client_does_not_read_are_logged() {
+        if let Some(path) = std::env::var_os(FILE_VARIABLE) {
+            tracing_subscriber::fmt().init();
+            assert!(Redlock::from_env().await.is_err(), "there are no nodes");
+            drop(Redlock::builder().file(path).connect_lazy().unwrap());
+            return;
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "key_prefix = 'a:'\n[redlock]\nnodes = ['redis://127.0.0.1:1']";
+        std::fs::write(&file, text).unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.arg("settings_that_the_client_does_not_read_are_logged");
+        child.env_clear().env(FILE_VARIABLE, file.path());
+        let log = String::from_utf8(child.output().unwrap().stdout).unwrap();
+        assert!(log.contains("from_env does not read the file"), "{log}");
+        assert!(log.contains(":1:1: key_prefix is outside"), "{log}");
     }
 }
