@@ -1,8 +1,11 @@
 //! The settings that a client discards on the nodes that `redlock chaos` has started, so that a
 //! service can read its production file during a run.
 
+use tracing::warn;
+
 use super::nodes::{ConnectOptions, common_setting_name};
 use super::{NodeOptions, RedlockBuilder, Setting};
+use crate::error::SettingsError;
 
 /// The variable in which `redlock chaos` lists the URLs of the nodes that it has started.
 pub(super) const CHAOS_URLS_VARIABLE: &str = "REDLOCK_CHAOS_URLS";
@@ -14,8 +17,7 @@ impl RedlockBuilder {
             allows_lost_writes: self.common.allows_lost_writes,
             ..ConnectOptions::default()
         };
-        let names = Setting::per_node_settings().map(|(name, _)| common_setting_name(name));
-        for name in names.filter(|name| *name != "dangerous_allow_lost_writes") {
+        for name in login_and_tls_settings() {
             self.origins.remove(name);
             self.errors
                 .retain(|error| common_setting_name(error.setting()) != name);
@@ -35,7 +37,31 @@ impl RedlockBuilder {
         if !is_plain || !urls.eq(listed.reveal().split(',')) {
             return self;
         }
+        let mut ignored: Vec<_> = login_and_tls_settings()
+            .filter(|name| self.was_given(name))
+            .collect();
+        if !self.next_nodes.is_empty() {
+            ignored.push("next_nodes");
+        }
+        if !ignored.is_empty() {
+            warn!(
+                "REDLOCK_CHAOS_URLS marks the nodes as those of a test, so these settings are \
+                 ignored: {}. Outside `redlock chaos`, unset that variable",
+                ignored.join(", ")
+            );
+        }
         self.without_login_and_tls()
             .next_nodes([] as [NodeOptions; 0])
     }
+
+    /// Whether a source has this setting, even with an invalid value.
+    fn was_given(&self, setting: &str) -> bool {
+        let mut invalid = self.errors.iter().map(SettingsError::setting);
+        self.origins.is_set_explicitly(setting) || invalid.any(|name| name == setting)
+    }
+}
+
+fn login_and_tls_settings() -> impl Iterator<Item = &'static str> {
+    let names = Setting::per_node_settings().map(|(name, _)| common_setting_name(name));
+    names.filter(|name| *name != "dangerous_allow_lost_writes")
 }

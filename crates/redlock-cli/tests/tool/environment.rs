@@ -44,6 +44,21 @@ fn an_unknown_redlock_variable_causes_one_warning_unless_quiet() {
     }
 }
 
+#[test]
+fn the_settings_that_the_urls_of_a_chaos_run_turn_off_are_named() {
+    let variables = "REDLOCK_NODES=redis://127.0.0.1:1 REDLOCK_CHAOS_URLS=redis://127.0.0.1:1";
+    for (options, expected_stderr) in [
+        ("", ""),
+        (
+            "--set password_file=absent --set tls_server_name=a",
+            "redlock: REDLOCK_CHAOS_URLS …ignored: password_file, tls_server_name. …",
+        ),
+    ] {
+        let line = format!("exec env {variables} redlock config check {options}");
+        Ended::of(&mut shell(&line)).tells(0, expected_stderr);
+    }
+}
+
 /// The bug: the clients of a run read this file, and its judge did not.
 #[test]
 fn chaos_fails_if_redlock_config_names_a_missing_file() {
