@@ -1,5 +1,5 @@
 # The tool `redlock` as one static file, without the laboratory and without a distribution.
-# `make image` compiles the tool and prepares the build context; see docs/platforms.md, "Container image".
+# `make image` compiles the tool and prepares the build context; see docs/install.md, "Container image".
 # The program has a static glibc, which can crash on any resolver module that /etc/nsswitch.conf names.
 FROM scratch
 COPY redlock /usr/bin/redlock
