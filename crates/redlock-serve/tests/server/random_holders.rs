@@ -56,13 +56,12 @@ fn contending_clients_end_only_their_own_locks_while_single_nodes_fail() {
 
 /// Two nodes crash, and a third hangs. When all are back, every lock must be free.
 fn check_outages(site: &Site, seed: u64) {
-    let mut hung = 0;
     let locks = contend(site, seed, |random, locks| {
         let count = site.cluster().len();
         let first = random.random_range(0..count);
         crash(site, first, random, locks);
         crash(site, (first + 1) % count, random, locks);
-        hung = (first + 2) % count;
+        let hung = (first + 2) % count;
         site.cluster().pause(hung).unwrap();
         pause(random, 500..6000);
         site.cluster().resume(hung).unwrap();
@@ -74,7 +73,7 @@ fn check_outages(site: &Site, seed: u64) {
         histories.any(|history| history.extensions > 0),
         "no extension was confirmed"
     );
-    check_no_key_is_left(site, &locks, Some(hung));
+    check_no_key_is_left(site, &locks);
     let mut client = site.client(0);
     for lock in locks.iter().filter(|lock| !lock.may_be_misguessed()) {
         wait_until(&format!("{lock:?} is free"), || {
@@ -92,22 +91,17 @@ fn check_empty_restart(site: &Site, seed: u64) {
         site.restart_empty((first + 1) % count);
         pause(random, 2000..4000);
     });
-    check_no_key_is_left(site, &locks, None);
+    check_no_key_is_left(site, &locks);
 }
 
 /// Checks that no node keeps the key of a hold that has ended. Only a unique value tells such a key
 /// from that of a hold whose client has given up.
-///
-/// A node that has `hung` reads its connections in any order. It can execute one server's `SET` after
-/// another server's release, and then keeps the key. That case is not checked.
-fn check_no_key_is_left(site: &Site, locks: &[Arc<Lock>], hung: Option<usize>) {
+fn check_no_key_is_left(site: &Site, locks: &[Arc<Lock>]) {
     for lock in locks.iter().filter(|lock| lock.values == Values::Unique) {
         let ended = lock.history.lock().unwrap().ended_values.clone();
         let read = format!("GET {}", lock.name);
         wait_until(&format!("{lock:?} has left no key"), || {
-            let nodes = 0..site.cluster().len();
-            let nodes = nodes.filter(|node| lock.sender == Sender::Own || Some(*node) != hung);
-            let mut keys = nodes.map(|node| site.run(node, &read));
+            let mut keys = (0..site.cluster().len()).map(|node| site.run(node, &read));
             !keys.any(|key| ended.iter().any(|value| key.starts_with(value)))
         });
     }
