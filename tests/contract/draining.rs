@@ -58,7 +58,7 @@ fn a_lock_abandoned_by_a_drain_timeout_keeps_its_key_after_shutdown() {
 }
 
 #[test]
-fn a_campaign_ends_with_the_runtime_of_its_client() {
+fn a_campaign_ends_with_the_runtime_of_its_client_and_keeps_its_key_for_a_step_in_progress() {
     let cluster = servers(1);
     let (campaign, mut terms) = runtime().block_on(async {
         let election = client(&cluster).await.election(KEY).unwrap();
@@ -68,6 +68,7 @@ fn a_campaign_ends_with_the_runtime_of_its_client() {
         (campaign, terms)
     });
     assert!(!campaign.is_leader());
+    assert!(value(&cluster, 0, KEY).is_some());
     runtime().block_on(async {
         assert_eq!(terms.changed().await, Ok(None));
         assert_eq!(terms.changed().await, Err(LockError::RuntimeEnded));

@@ -192,6 +192,17 @@ async fn a_shutdown_awaits_the_release_of_a_holder_that_stops_at_the_loss() {
     assert_eq!(nodes_with_key(&fleet), 0);
 }
 
+/// The process may exit as soon as `finish` returns.
+#[tokio::test(start_paused = true)]
+async fn finish_after_a_shutdown_awaits_its_release() {
+    let (fleet, stopping, _) = two_clients().await;
+    let guard = stopping.lock(KEY).await.unwrap();
+    stopping.shutdown().await;
+    let finished = guard.finish().await;
+    assert_matches!(finished, Err(LockError::Lost(Loss::ShutDown { .. })));
+    assert!(nodes_with_key(&fleet) <= NODES / 2);
+}
+
 /// The leader needs a further lock long after the request has ended.
 #[tokio::test(start_paused = true)]
 async fn drain_after_refuses_terms_at_once_and_other_locks_when_requests_and_terms_have_ended() {
