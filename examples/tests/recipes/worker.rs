@@ -1,7 +1,9 @@
 //! A worker that loses its lock.
 
+use std::future::pending;
 use std::time::Duration;
 
+use redlock_quorum::Drained;
 use redlock_quorum::testing::{InProcessCluster, LocalCluster};
 use tokio::time::sleep;
 
@@ -24,6 +26,20 @@ async fn a_worker_acquires_its_lock_again_after_a_loss_and_ends_with_the_drain()
         anyhow::Ok(redlock.drain(PATIENCE).await)
     };
     let _ = tokio::try_join!(work(&redlock), faults).unwrap();
+}
+
+/// An open stream keeps the client from draining. A batch that began late would be cut off.
+#[tokio::test(start_paused = true)]
+async fn a_worker_takes_no_further_batch_beside_a_request_that_never_ends() {
+    let redlock = InProcessCluster::new().connect().await;
+    let stop = async {
+        sleep(SECOND).await;
+        redlock.drain_after(SECOND * 25, pending()).await
+    };
+    let (worked, drained) = tokio::join!(work(&redlock), stop);
+    worked.unwrap();
+    let abandoned = Vec::new();
+    assert_eq!(drained, Drained::TimedOut { abandoned });
 }
 
 #[tokio::test(start_paused = true)]

@@ -203,6 +203,26 @@ async fn finish_after_a_shutdown_awaits_its_release() {
     assert!(nodes_with_key(&fleet) <= NODES / 2);
 }
 
+/// The request works until its guard asks it to finish, and then takes one more lock. If that guard
+/// asked too, a loop around the lock would spin.
+#[tokio::test(start_paused = true)]
+async fn at_half_of_its_timeout_drain_after_asks_the_holders_of_that_moment_to_finish() {
+    let (fleet, stopping, _) = two_clients().await;
+    let early = stopping.lock("early").await.unwrap();
+    let began = fleet.time.now();
+    let request = async {
+        let early = early;
+        sleep(SECOND).await;
+        let late = stopping.lock(KEY).await.unwrap();
+        assert!(!early.is_draining() && !late.is_draining());
+        late.draining().await;
+        assert!((LONG / 2..LONG / 2 + ROUND_TRIPS).contains(&(fleet.time.now() - began)));
+        assert!(early.is_draining() && late.is_draining());
+        assert!(!stopping.lock("last").await.unwrap().is_draining());
+    };
+    assert_eq!(stopping.drain_after(LONG, request).await, Drained::InTime);
+}
+
 /// The leader needs a further lock long after the request has ended.
 #[tokio::test(start_paused = true)]
 async fn drain_after_refuses_terms_at_once_and_other_locks_when_requests_and_terms_have_ended() {
