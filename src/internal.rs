@@ -6,7 +6,6 @@ use std::time::Duration;
 
 #[cfg(feature = "config")]
 use crate::RedlockBuilder;
-use crate::protocol::HolderTimings;
 use crate::{
     Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, Settings, SettingsError,
 };
@@ -94,13 +93,7 @@ pub fn replies_before_fsync(facts: &NodeFacts) -> bool {
 
 /// The longest pause or network outage after which a lease of `ttl` is renewed in time.
 pub fn survivable_outage(settings: &Settings) -> Duration {
-    let timings = HolderTimings {
-        ttl: settings.ttl,
-        drift: settings.values.drift,
-        node_timeout: settings.values.node_timeout,
-        connect_timeout: settings.values.connect_timeout,
-    };
-    timings.survivable_outage()
+    settings.values.survivable_outage(settings.ttl())
 }
 
 /// Whether the variable of `key_prefix` accepts the prefix. `redlock chaos` passes the settings to a
