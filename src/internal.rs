@@ -2,6 +2,7 @@
 //! of the stable API.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 #[cfg(feature = "config")]
@@ -11,8 +12,8 @@ use crate::{
 };
 
 #[cfg(feature = "config")]
-pub use crate::config::parse_duration_text;
-pub use crate::config::{redact_rejected, redact_secret_path};
+pub use crate::config::{REQUIREMENTS, parse_duration_text};
+pub use crate::config::{redact_rejected, redact_secret_path, shortest_duration};
 pub use crate::monitoring::search::FoundNames;
 pub use crate::protocol::{ChangeHistory, Membership, RecordedLists, VoterSet, membership_of};
 
@@ -94,6 +95,17 @@ pub fn replies_before_fsync(facts: &NodeFacts) -> bool {
 /// The longest pause or network outage after which a lease of `ttl` is renewed in time.
 pub fn survivable_outage(settings: &Settings) -> Duration {
     settings.values.survivable_outage(settings.ttl())
+}
+
+/// The TTLs that meet the requirements with the other settings, whatever `max_ttl` is.
+pub fn required_ttls(settings: &Settings) -> Option<RangeInclusive<Duration>> {
+    settings.values.required_ttls()
+}
+
+/// Discards the requirements. `redlock chaos` uses other times on purpose.
+#[cfg(feature = "config")]
+pub fn without_requirements(builder: RedlockBuilder) -> RedlockBuilder {
+    builder.without_requirements()
 }
 
 /// Whether the variable of `key_prefix` accepts the prefix. `redlock chaos` passes the settings to a

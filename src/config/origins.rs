@@ -57,7 +57,7 @@ impl SettingOrigins {
 
     /// Adds to an error the place where the invalid value was set. A default has no such place, but
     /// another setting can put it out of bounds. The error then points to that setting.
-    fn attach_origin(&self, mut error: SettingsError) -> SettingsError {
+    pub(super) fn attach_origin(&self, mut error: SettingsError) -> SettingsError {
         let own = self.origin_of(error.setting());
         if *own != SettingOrigin::Default {
             return error.with_origin(own);

@@ -8,17 +8,18 @@ use std::ops::Range;
 
 use toml::de::{DeTable, DeValue};
 
-use super::Setting;
 use super::origins::SettingOrigins;
 use super::redact::{QUOTED_CHARS_MAX, redact_rejected};
+use super::{REQUIREMENTS, Setting};
 use crate::error::{SettingOrigin, SettingsError};
 
 /// The table that has the settings in a service's own file.
 pub(super) const SERVICE_TABLE: &str = "redlock";
 
 /// The settings that are reported in any table, because ignoring them can give a lock two holders. A
-/// line that is appended to a file ends up in its last table. Other settings are reported only at the
-/// top level, because many tables have a `ttl` or a `connect_timeout` of their own.
+/// line that is appended to a file ends up in its last table. So are the requirements, whose check
+/// would pass without them. Other settings are reported only at the top level, because many tables
+/// have a `ttl` or a `connect_timeout` of their own.
 const REPORTED_ANYWHERE: [&str; 6] = [
     "key_prefix",
     "quorum",
@@ -94,7 +95,8 @@ impl StrayKind {
         if name == SERVICE_TABLE && value.is_table() {
             return Some(Self::NestedTable);
         }
-        let is_reported_anywhere = REPORTED_ANYWHERE.contains(&name);
+        let is_reported_anywhere =
+            REPORTED_ANYWHERE.contains(&name) || REQUIREMENTS.contains(&name);
         let setting = Setting::find_by_name(if is_reported_anywhere { name } else { path })?;
         let is_reported = !setting.is_per_node() && !NEVER_REPORTED.contains(&setting.name());
         is_reported.then_some(Self::Setting(setting.name()))

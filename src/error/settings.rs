@@ -72,6 +72,19 @@ pub enum SettingsError {
         /// The values that are allowed.
         expected: &'static str,
     },
+    /// The settings do not meet a requirement that they state. Only
+    /// [`Settings::missed_requirements`](crate::Settings::missed_requirements) returns this error.
+    #[error("{setting}: {value} is not met, because {figure}; {advice}")]
+    MissedRequirement {
+        /// Name of the requirement.
+        setting: &'static str,
+        /// The required value.
+        value: String,
+        /// What the settings achieve instead.
+        figure: String,
+        /// The values that would meet the requirements.
+        advice: String,
+    },
     /// No setting has this name.
     #[error("{name}: no such setting{}", format_suggestion(nearest.as_deref()))]
     Unknown {
@@ -207,6 +220,7 @@ impl SettingsError {
             Self::Quorum { .. } => "quorum",
             Self::OutOfRange { setting, .. }
             | Self::Malformed { setting, .. }
+            | Self::MissedRequirement { setting, .. }
             | Self::Conflict { setting, .. }
             | Self::File { setting, .. }
             | Self::FeatureMissing { setting, .. }
