@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use redlock_console::output::{setting, short};
 use redlock_quorum::Settings;
+use redlock_quorum::internal::shortest_duration;
 
 use super::delays::{Delays, OUTAGE_MAX, length, time_without_quorum};
+use super::requirements;
 use super::rules::{self, STALL_MAX};
 use super::timings::Timings;
 
@@ -75,18 +77,19 @@ impl<'a> Stalls<'a> {
             let repair = self.advise_repair(|node| !node.outages.is_empty());
             return Some(format!("the quorum was lost, so {repair}"));
         }
-        let longest = self.nodes.iter().map(Delays::recurring_delay).max()?;
-        if longest <= self.most {
-            return None;
-        }
+        let longest = self.longest_uncovered()?;
         if longest <= STALL_MAX {
-            let ttl = rules::ttl_for_stall(self.timings, longest);
+            let advice = match self.covering(longest, settings) {
+                Ok(Timings { ttl, .. }) => format!(
+                    "raise {} to {}, and run `redlock tune` again",
+                    rules::ttl_settings_to_raise(ttl, settings.max_ttl()),
+                    setting(ttl),
+                ),
+                Err(_) => self.advise_repair(|node| node.recurring_delay() > self.most),
+            };
             return Some(format!(
-                "the ttl is too short for a timeout that covers {}, so raise {} to {}, and run \
-                 `redlock tune` again",
+                "the ttl is too short for a timeout that covers {}, so {advice}",
                 short(longest),
-                rules::ttl_settings_to_raise(ttl, settings.max_ttl()),
-                setting(ttl),
             ));
         }
         let limit = self.most.max(STALL_MAX);
@@ -95,6 +98,38 @@ impl<'a> Stalls<'a> {
             setting(limit),
             self.advise_repair(|node| node.recurring_delay() > limit),
         ))
+    }
+
+    /// Checks that the requirements allow the longer TTL that a stall needs, if any.
+    ///
+    /// # Errors
+    ///
+    /// The timings that the stall needs.
+    pub(super) fn check_coverable(&self, settings: &Settings) -> Result<(), Timings> {
+        let stall = self.longest_uncovered().filter(|stall| *stall <= STALL_MAX);
+        stall.map_or(Ok(()), |stall| self.covering(stall, settings).map(drop))
+    }
+
+    fn longest_uncovered(&self) -> Option<Duration> {
+        let longest = self.nodes.iter().map(Delays::recurring_delay).max();
+        longest.filter(|longest| *longest > self.most)
+    }
+
+    /// Returns timings with a longer TTL that cover `stall`; as an error if they miss a requirement.
+    fn covering(&self, stall: Duration, settings: &Settings) -> Result<Timings, Timings> {
+        let usual = Timings {
+            ttl: rules::ttl_for_stall(self.timings, stall),
+            node_timeout: Duration::from_millis(stall.as_micros().div_ceil(1_000) as u64),
+            ..self.timings
+        };
+        let shortest = shortest_duration(&(self.timings.ttl..=usual.ttl), |ttl| {
+            rules::survives_outages(Timings { ttl, ..usual })
+        });
+        let ttl = shortest.unwrap_or(usual.ttl);
+        let fitted = requirements::with_required_ttl(settings, usual);
+        fitted
+            .filter(|fitted| fitted.ttl >= ttl)
+            .ok_or(Timings { ttl, ..usual })
     }
 
     fn advise_repair(&self, is_faulty: impl Fn(&Delays) -> bool) -> String {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use redlock_console::settings::duration_setting;
 use redlock_quorum::internal::survivable_outage;
-use redlock_quorum::{Redlock, Settings};
+use redlock_quorum::{Redlock, RedlockBuilder, Settings};
 
 /// The TTL, the drift and the timeouts, as they are in use or as they are proposed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Timings {
     pub(crate) ttl: Duration,
     pub(crate) drift_factor: f64,
@@ -27,12 +27,29 @@ impl Timings {
         }
     }
 
-    /// Asks the library which outage a holder survives; zero if it rejects these values. Nothing is
-    /// connected.
+    /// Asks the library which outage a renewing holder survives; zero if it rejects these values.
     pub(super) fn survivable_outage(self) -> Duration {
+        let settings = self.builder().settings();
+        settings.map_or(Duration::ZERO, |settings| survivable_outage(&settings))
+    }
+
+    /// Returns settings with these values, and with what `settings` requires of a holder. Returns `None`
+    /// if the library rejects these values.
+    pub(super) fn with_requirements_of(self, settings: &Settings) -> Option<Settings> {
+        let mut builder = self.builder();
+        for (setting, value, _) in settings.effective() {
+            if ["max_takeover", "tolerated_outage", "keep_alive"].contains(&setting.name()) {
+                builder = builder.flag("the settings", setting.name(), &value);
+            }
+        }
+        builder.settings().ok()
+    }
+
+    /// Returns a builder with these values, whose node is never connected.
+    fn builder(self) -> RedlockBuilder {
         // `max_ttl` counts in whole milliseconds.
         let ttl = Duration::from_millis(self.ttl.as_millis() as u64);
-        let settings = Redlock::builder()
+        Redlock::builder()
             .nodes(["redis://node"])
             .ttl(ttl)
             .max_ttl(ttl)
@@ -40,7 +57,22 @@ impl Timings {
             .clock_drift_floor(self.drift_floor)
             .node_timeout(self.node_timeout)
             .connect_timeout(self.connect_timeout)
-            .settings();
-        settings.map_or(Duration::ZERO, |settings| survivable_outage(&settings))
+    }
+
+    /// Returns an assignment such as `ttl = 10s` for each value that differs from `before`.
+    pub(super) fn changes_from(self, before: Self) -> Vec<String> {
+        let mut changes = self.assignments().to_vec();
+        changes.retain(|assignment| !before.assignments().contains(assignment));
+        changes
+    }
+
+    fn assignments(self) -> [String; 5] {
+        [
+            format!("node_timeout = {:?}", self.node_timeout),
+            format!("connect_timeout = {:?}", self.connect_timeout),
+            format!("ttl = {:?}", self.ttl),
+            format!("clock_drift_factor = {}", self.drift_factor),
+            format!("clock_drift_floor = {:?}", self.drift_floor),
+        ]
     }
 }

@@ -7,6 +7,7 @@ use redlock_console::output::setting;
 use redlock_console::settings::value_of;
 use redlock_quorum::Settings;
 
+use super::requirements;
 use super::rules::{self, Verdict};
 use super::timings::Timings;
 
@@ -16,15 +17,17 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     let ttl = settings.ttl();
     let timings = Timings::of(settings);
     if let Verdict::Unsafe(proposal) = rules::judge_ttl(timings, Duration::ZERO) {
+        let raise = longer_ttl(settings, proposal).map_or_default(|ttl| {
+            let names = rules::ttl_settings_to_raise(ttl, settings.max_ttl());
+            format!("raise {names} to {}, or ", setting(ttl))
+        });
         warnings.push(format!(
             "ttl: a lease of {} leaves too little time to reconnect with node_timeout = {} and \
-             connect_timeout = {}, so a short network outage can end it; raise {} to {}, or lower \
-             these timeouts (see docs/configuration.md, \"Choose the TTL\")",
+             connect_timeout = {}, so a short network outage can end it; {raise}lower these \
+             timeouts (see docs/configuration.md, \"Choose the TTL\")",
             setting(ttl),
             setting(timings.node_timeout),
             setting(timings.connect_timeout),
-            rules::ttl_settings_to_raise(proposal, settings.max_ttl()),
-            setting(proposal),
         ));
     }
     let factor = settings.clock_drift_factor();
@@ -45,6 +48,16 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     }
     warnings.extend(quorum_warnings(settings));
     warnings
+}
+
+/// Returns the TTL nearest to `proposal` that meets the requirements, unless that is too short as well.
+fn longer_ttl(settings: &Settings, proposal: Duration) -> Option<Duration> {
+    let timings = Timings {
+        ttl: proposal,
+        ..Timings::of(settings)
+    };
+    let fitted = requirements::with_required_ttl(settings, timings)?;
+    (fitted.ttl >= proposal || rules::survives_outages(fitted)).then_some(fitted.ttl)
 }
 
 /// Returns a warning for each node list whose quorum tolerates no failure.
