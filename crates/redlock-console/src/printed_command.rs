@@ -16,8 +16,9 @@ use crate::shell_quote::quote;
 /// The settings that decide which keys a lock's name stands for.
 const SELECTING: [&str; 3] = ["nodes", "next_nodes", "key_prefix"];
 
-/// The settings that are not repeated: passwords, and those that only concern holding a lock.
-const OMITTED: [&str; 7] = [
+/// The settings that are not repeated: passwords, requirements, and those that only concern holding a
+/// lock.
+const OMITTED: [&str; 10] = [
     "password",
     "sentinel_password",
     "fencing",
@@ -25,6 +26,9 @@ const OMITTED: [&str; 7] = [
     "max_hold",
     "max_wait",
     "owner",
+    "max_takeover",
+    "tolerated_outage",
+    "tolerated_failures",
 ];
 
 /// The words that make a command act on this process's nodes and prefix.

@@ -389,7 +389,8 @@ fn child_commands_inherit_settings_but_not_the_configured_node_credentials() {
     scene.write(
         "real.toml",
         "nodes = [\"rediss://127.0.0.1:1\", \"rediss://127.0.0.1:2\", \"rediss://127.0.0.1:3\"]\n\
-         username = \"locks\"\npassword_file = \"absent\"\ntls_ca_file = \"absent.pem\"\nttl = \"8s\"\n",
+         username = \"locks\"\npassword_file = \"absent\"\ntls_ca_file = \"absent.pem\"\nttl = \"8s\"\n\
+         max_takeover = \"1s\"\n",
     );
     let service = "sh -c 'env | grep ^REDLOCK_ | sort >seen; exec redlock run --config real.toml lock:x -- sh job.sh'";
     scene.write("job.sh", "touch holds; exec sleep 600");
