@@ -269,6 +269,8 @@ impl Settings {
         for key in &self.stray_keys {
             tracing::warn!("check the settings file: {key}");
         }
+        #[cfg(feature = "config")]
+        self.log_ignored_for_chaos();
         Redlock {
             coordinator: Coordinator::start(self, env, network),
         }

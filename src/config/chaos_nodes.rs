@@ -4,7 +4,7 @@
 use tracing::warn;
 
 use super::nodes::{ConnectOptions, common_setting_name};
-use super::{NodeOptions, RedlockBuilder, Setting};
+use super::{NodeOptions, RedlockBuilder, Setting, Settings};
 use crate::error::SettingsError;
 
 /// The variable in which `redlock chaos` lists the URLs of the nodes that it has started.
@@ -43,13 +43,7 @@ impl RedlockBuilder {
         if !self.next_nodes.is_empty() {
             ignored.push("next_nodes");
         }
-        if !ignored.is_empty() {
-            warn!(
-                "REDLOCK_CHAOS_URLS marks the nodes as those of a test, so these settings are \
-                 ignored: {}. Outside `redlock chaos`, unset that variable",
-                ignored.join(", ")
-            );
-        }
+        self.ignored_for_chaos = ignored;
         self.without_login_and_tls()
             .next_nodes([] as [NodeOptions; 0])
     }
@@ -58,6 +52,19 @@ impl RedlockBuilder {
     fn was_given(&self, setting: &str) -> bool {
         let mut invalid = self.errors.iter().map(SettingsError::setting);
         self.origins.is_set_explicitly(setting) || invalid.any(|name| name == setting)
+    }
+}
+
+impl Settings {
+    /// Logs the discarded settings, if there are any.
+    pub(crate) fn log_ignored_for_chaos(&self) {
+        if !self.ignored_for_chaos.is_empty() {
+            warn!(
+                "REDLOCK_CHAOS_URLS marks the nodes as those of a test, so these settings are \
+                 ignored: {}. Outside `redlock chaos`, unset that variable",
+                self.ignored_for_chaos.join(", ")
+            );
+        }
     }
 }
 

@@ -45,18 +45,20 @@ fn an_unknown_redlock_variable_causes_one_warning_unless_quiet() {
 }
 
 #[test]
-fn the_settings_that_the_urls_of_a_chaos_run_turn_off_are_named() {
-    let variables = "REDLOCK_NODES=redis://127.0.0.1:1 REDLOCK_CHAOS_URLS=redis://127.0.0.1:1";
-    for (options, expected_stderr) in [
-        ("", ""),
-        (
-            "--set password_file=absent --set tls_server_name=a",
-            "redlock: REDLOCK_CHAOS_URLS …ignored: password_file, tls_server_name. …",
-        ),
-    ] {
-        let line = format!("exec env {variables} redlock config check {options}");
-        Ended::of(&mut shell(&line)).tells(0, expected_stderr);
-    }
+fn the_settings_that_the_urls_of_a_chaos_run_turn_off_are_named_once() {
+    let scene = Scene::new(1);
+    let run = "REDLOCK_CHAOS_URLS=$REDLOCK_NODES redlock run";
+    scene
+        .shell(&format!("{run} job -- true"))
+        .finish()
+        .quietly(0);
+    let login = "--set password_file=absent --set tls_server_name=a";
+    let ended = scene.shell(&format!("{run} {login} job -- true")).finish();
+    ended.tells(
+        0,
+        "redlock: REDLOCK_CHAOS_URLS …ignored: password_file, tls_server_name. …",
+    );
+    assert_eq!(ended.stderr.lines().count(), 1, "{ended:?}");
 }
 
 /// The bug: the clients of a run read this file, and its judge did not.
