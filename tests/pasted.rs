@@ -48,7 +48,7 @@ fn rust_code_blocks_of_the_docs_compile_in_a_new_package() {
 const RUNNABLE: &str = "(redlock: &Redlock) -> anyhow::Result<()>";
 
 const RUNNER_DEPENDENCIES: &str = r#"[dependencies]
-redlock-quorum = { path = "../redlock-quorum", features = ["redis-rs", "testing"] }
+redlock-quorum = { git = "https://git.example.com/you/redlock-quorum", features = ["redis-rs", "testing"] }
 anyhow = "1"
 tokio = { version = "1", features = ["macros", "rt", "test-util"] }
 "#;
@@ -102,8 +102,9 @@ fn dependencies_of(page: &str) -> String {
 }
 
 fn write_manifest(package: &Path, dependencies: &str) {
-    // The reader's package is beside this checkout.
-    let dependencies = dependencies.replace("../redlock-quorum", CHECKOUT);
+    // A path, because a Git dependency would lack the changes that are not committed.
+    let copy = r#"git = "https://git.example.com/you/redlock-quorum""#;
+    let dependencies = dependencies.replace(copy, &format!("path = {CHECKOUT:?}"));
     let manifest = format!("[package]\nname = \"pasted\"\nedition = \"2024\"\n\n{dependencies}");
     write(&package.join("Cargo.toml"), &manifest);
     // Use the versions that are already downloaded.
