@@ -1,4 +1,5 @@
-//! The commands of docs/nodes.md and docs/operations.md, run in order against new nodes.
+//! The commands of docs/nodes.md, docs/operations.md and docs/change-nodes.md, run in order against
+//! new nodes.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use redlock_testing::{Data, Durability, LocalCluster};
 use serde_json::json;
 
 use crate::named_block::named_block;
-use crate::support::Scene;
+use crate::support::{Ended, Scene, assert_like, eventually};
 
 /// In the place of `ssh`: asks for a restart of the host's server, and waits for it.
 const SSH: &str = "ssh() { touch restart-$1; while [ -e restart-$1 ]; do sleep 0.02; done; }";
@@ -55,6 +56,61 @@ fn documented_console_commands_succeed_in_order_on_new_nodes() {
     }
     played.finish().ends(0);
     assert!(scene.read("redlock.toml").starts_with("# Ours.\n"));
+}
+
+/// No lock is held here. `scripts/maintenance.sh` runs the same commands under load, and with their
+/// pause.
+#[test]
+fn the_documented_node_change_prints_the_documented_output() {
+    let scene = Scene::of(LocalCluster::builder().undeclared());
+    let first = scene.nodes(&[0]);
+    scene.run(&format!("init --yes {first}")).ends(0);
+    let job = |options: &str| {
+        let job = format!("redlock run {options} job -- true");
+        as_operator(&scene, &job).ends(0);
+    };
+    scene.write("redlock.toml", "");
+    job(&first);
+
+    play_step(&scene, "init-new-servers");
+    scene.write("redlock.toml", block_for(&scene, "both-lists"));
+    play_step(&scene, "wait-for-new-nodes");
+    eventually("the change is done", || {
+        job("");
+        as_operator(&scene, "redlock members").code == 0
+    });
+    play_step(&scene, "watch-change");
+    scene.write("new.toml", format!("nodes = {:?}", scene.cluster.urls()));
+    job("--config new.toml");
+    play_step(&scene, "check-for-outdated-clients");
+}
+
+/// Runs the command of a block, and compares its output with the rest of the block, whose lines are
+/// wrapped for a terminal.
+fn play_step(scene: &Scene, name: &str) {
+    let block = block_for(scene, name).replace("36.2 s", "…");
+    let (command, output) = block.split_once('\n').unwrap();
+    let ended = as_operator(scene, command.trim_start_matches([' ', '$']));
+    ended.ends(0);
+    let unwrapped = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    assert_like(&unwrapped(&ended.stdout), &unwrapped(output));
+}
+
+/// A block of docs/change-nodes.md, with the scene's nodes in the place of `a`, `b` and `c`.
+fn block_for(scene: &Scene, name: &str) -> String {
+    let mut block = named_block(CHANGE_NODES, name).to_owned();
+    for (node, host) in ["a", "b", "c"].into_iter().enumerate() {
+        block = block.replace(&format!("redis://{host}"), &scene.cluster.url(node));
+        block = block.replace(&format!("{host}:6379"), &scene.name(node));
+    }
+    block
+}
+
+/// Runs a command with the settings of `redlock.toml`, short leases and no pauses.
+fn as_operator(scene: &Scene, command: &str) -> Ended {
+    let settings = "REDLOCK_CONFIG=redlock.toml REDLOCK_TTL=4s REDLOCK_MAX_TTL=4s";
+    let setup = format!("unset REDLOCK_NODES; export {settings}; sleep() {{ :; }}");
+    scene.shell(&format!("{setup}; {command}")).finish()
 }
 
 #[test]
