@@ -1,5 +1,5 @@
 #!/bin/sh
-# Measures the tables and charts of docs/alternatives.md and benches/RESULTS.md, and writes them into those pages.
+# Measures the tables and charts of docs/performance.md and benches/RESULTS.md, and writes them into those pages.
 #
 #   sh benches/figures.sh            all parts, in about 20 minutes on an otherwise idle Linux machine
 #   sh benches/figures.sh PART...    only these parts, as a trial: the pages say that all figures are from one commit
@@ -13,7 +13,7 @@ set -eu
 PARTS="bench compare contention fleet held overload"
 
 cd "$(dirname -- "$0")/.."
-pages="docs/alternatives.md benches/RESULTS.md"
+pages="docs/performance.md benches/RESULTS.md"
 out=target/figures
 
 main() {

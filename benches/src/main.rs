@@ -1,5 +1,5 @@
 //! The main benchmark: compares redlock-quorum with the bare commands on redis-rs (the baseline) and
-//! with other crates. `docs/alternatives.md` has the results.
+//! with other crates. `docs/performance.md` has the results.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 

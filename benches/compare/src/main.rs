@@ -1,6 +1,6 @@
 //! Measures this library's lock beside the locks of one Redis, PostgreSQL, etcd and ZooKeeper.
 //!
-//! `make compare` runs the program, which needs Linux. `docs/alternatives.md` has the results.
+//! `make compare` runs the program, which needs Linux. `docs/performance.md` has the results.
 
 #![allow(clippy::disallowed_methods, reason = "the rule is for the library")]
 

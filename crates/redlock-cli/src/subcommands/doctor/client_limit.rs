@@ -7,7 +7,7 @@ use crate::node_report::SurveyedNode;
 use crate::remedies::MOVED_LOCKS_WARNING;
 
 /// The recommended maximum of clients on a node. If this many connect at once, they occupy its CPU
-/// core for seconds. See docs/alternatives.md for the costs.
+/// core for seconds. See docs/performance.md for the costs.
 const RECOMMENDED_MAX_CLIENTS: u64 = 3000;
 
 pub(super) fn findings(nodes: &[SurveyedNode]) -> impl Iterator<Item = Finding> {
