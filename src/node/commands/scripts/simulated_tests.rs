@@ -41,9 +41,9 @@ static CALLS: [(&LazyLock<LuaScript>, &str, &str); 21] = [
     (
         &DEAL,
         "permits permits",
-        "queue:a 20 2|3 slot:0:s check 0|1|5 0|1",
+        "queue:a 20 2|3 slot:0:s check waiters 0|1|5 0|1",
     ),
-    (&DEAL, "L L", "queue:L 20 0 intent check 0 1"),
+    (&DEAL, "L L", "queue:L 20 0 intent check waiters 0 1"),
     (&EXTEND, "a b", "X|Y 40|300 X|Y 40|300"),
     (&EXTEND_SHARED, "a|b", "X|Y 40|300"),
     (&LEAVE_TAKEN, "a b", "40|300 X|Y X|Y"),
@@ -68,7 +68,7 @@ static CALLS: [(&LazyLock<LuaScript>, &str, &str); 21] = [
     (
         &REGISTER,
         "permits queue:a slot:0:s slot:1:s slot:2:s",
-        "one|two|three ''|5|1800000000000000 eager 20 '' 500 1 20000 ''|subscribed",
+        "one|two|three ''|5|1800000000000000 eager 20 '' 500 1 20000 ''|subscribed waiters 1|2",
     ),
     (&LEAVE, "L queue:L", "''|one|two|three 20 ''|intent"),
     (
@@ -114,8 +114,9 @@ fn with_extra_keys(script: &LuaScript, keys: &str, arguments: &str) -> String {
     }
     // `LEAVE` only tests whether its argument is empty.
     if script.hash() != LEAVE.hash() {
-        let is_key =
-            |word: &&str| word.starts_with("queue:") || ["intent", "none", "crowd"].contains(word);
+        let is_key = |word: &&str| {
+            word.starts_with("queue:") || ["intent", "none", "crowd", "waiters"].contains(word)
+        };
         keys.extend(arguments.split(' ').filter(is_key));
     }
     keys.join(" ")
