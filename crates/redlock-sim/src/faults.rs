@@ -154,7 +154,8 @@ impl Server {
         self.state.replication.is_replica = true;
     }
 
-    /// Sets whether memory is full. While it is, commands that need more memory are refused.
+    /// Sets whether memory is full. While it is, commands that need more memory are refused, and
+    /// `INFO` reports a `used_memory` above `maxmemory`.
     pub fn set_full(&mut self, is_full: bool) {
         self.state.is_memory_full = is_full;
     }

@@ -44,7 +44,7 @@ pub fn rendezvous_hash(key: &str) -> impl Fn(&str) -> u64 + use<> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueNodeHealth {
     All,
-    /// Some nodes are unreachable, slow or unresponsive, or cannot notify the client.
+    /// Some nodes are unreachable, slow, unresponsive or full, or cannot notify the client.
     Partial,
 }
 

@@ -128,6 +128,7 @@ pub(super) fn info(state: &mut State, call: &CommandCall<'_>) -> Reply {
         process,
         replication,
         connections,
+        is_memory_full,
         ..
     } = state;
     let version = match settings.version {
@@ -152,6 +153,7 @@ pub(super) fn info(state: &mut State, call: &CommandCall<'_>) -> Reply {
         "master"
     };
     let offset = if replication.was_replica { "1" } else { "-1" };
+    let used_memory = u64::from(*is_memory_full) * (settings.max_memory + 1);
     let fields = [
         ("run_id", process.run_id.clone()),
         (
@@ -159,6 +161,7 @@ pub(super) fn info(state: &mut State, call: &CommandCall<'_>) -> Reply {
             call.now.seconds_since(process.started).to_string(),
         ),
         ("connected_clients", connections.len().to_string()),
+        ("used_memory", used_memory.to_string()),
         ("maxmemory", settings.max_memory.to_string()),
         ("maxmemory_policy", settings.max_memory_policy.clone()),
         (
