@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::locks::LockKind;
@@ -208,4 +208,47 @@ fn no_replica_starves_at_any_distance() {
     let starved = selected.into_iter().filter_map(Scenario::find_starvation);
     let starved: Vec<_> = starved.collect();
     assert!(starved.is_empty(), "{starved:#?}");
+}
+
+/// Returns the turns that 64 tasks of one client get at a semaphore of 16 permits, while another client
+/// makes `tries` tries, one each millisecond.
+async fn turns_beside_tries(tries: u32) -> u32 {
+    const HOLD: Duration = Duration::from_millis(20);
+    let service = start_clients(&[[4; 3]; 2]).await;
+    let [waiting, trying] = [0, 1].map(|client| &service.clients[client].redlock);
+    let end = service.now() + MILLISECOND * 1000;
+    let turns = join_all((0..64).map(async |_| {
+        let mut turns = 0;
+        loop {
+            let permit = waiting.permit("job", 16).await.unwrap();
+            if service.now() >= end {
+                return turns;
+            }
+            turns += 1;
+            sleep(HOLD).await;
+            permit.finish().await.unwrap();
+        }
+    }));
+    let arrivals = (0..tries).map(|number| HOLD + MILLISECOND * number);
+    let flood = service.offer_at(arrivals, |_| {
+        let tried = trying.try_permit("job", 16);
+        async move {
+            if let Ok(_permit) = tried.await {
+                sleep(HOLD).await;
+            }
+        }
+    });
+    let (turns, _) = join(turns, flood).await;
+    turns.into_iter().sum()
+}
+
+/// The client has one entry in the queue, which must keep a free slot for each of its waiters.
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_tries_takes_no_turns_from_a_client_with_many_waiters() {
+    let alone = turns_beside_tries(0).await;
+    let beside_flood = turns_beside_tries(1000).await;
+    assert!(
+        beside_flood * 100 >= alone * 97,
+        "{beside_flood} of {alone}"
+    );
 }
