@@ -1,10 +1,185 @@
-//! The oracle for refusals. With healthy nodes and no waiter, the simultaneous tries of all clients
-//! must get all that is free: a mutex for one of them, each permit of a semaphore, and a read lock for
-//! each.
+//! The oracle for refusals. It judges the [`History`] of all calls for one lock:
+//!
+//! 1. `Contended` needs a cause: at some moment of the call, other callers left no room. Slow or
+//!    failing nodes are no such cause.
+//! 2. A wait does not time out if it had room during its last [`WAIT_ROUND_TRIPS`], while a quorum
+//!    answered.
+//! 3. On healthy nodes, a call fails with no other error than `Contended`.
+//! 4. On healthy nodes, a try that has room throughout ends within [`TRY_ROUND_TRIPS`].
+//!
+//! Simultaneous tries leave no room for each other, so these rules would let all of them fail. The
+//! [`RefusalOracle`] of the random runs therefore has one more:
+//!
+//! 5. With healthy nodes and no waiter, the simultaneous tries of all clients get all that is free:
+//!    a mutex for one of them, each permit of a semaphore, and a read lock for each.
 
+use std::ops::Range;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use super::locks::LockKind;
+use crate::LockError;
+
+/// Covers a late registration, an attempt with a stale fencing token, and the three round trips before
+/// its deadline in which a waiter makes way for the next.
+const WAIT_ROUND_TRIPS: u32 = 10;
+/// Covers a few collisions for a slot, a backoff, and an attempt with a stale fencing token.
+const TRY_ROUND_TRIPS: u32 = 12;
+const NODE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a lock can stay free after its queue node has begun to hang, because releases notify only
+/// there: until the node is silent, and a waiter that slept meanwhile has polled.
+const HANG_UNNOTICED: Duration = Duration::from_millis(2250);
+
+/// All calls for one lock, and the state of the nodes meanwhile.
+pub(super) struct History {
+    pub(super) calls: Vec<CallRecord>,
+    /// The round trip to a quorum.
+    pub(super) round_trip: Duration,
+    /// When the first fault began; `Duration::MAX` if there was none.
+    pub(super) healthy_until: Duration,
+    /// The period in which no quorum answered.
+    pub(super) stall: Range<Duration>,
+    /// When the queue node began to hang; `Duration::MAX` if it did not.
+    pub(super) hung_from: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct CallRecord {
+    pub(super) client: usize,
+    pub(super) demand: Demand,
+    /// Zero for a try.
+    pub(super) max_wait: Duration,
+    pub(super) began: Duration,
+    pub(super) returned: Duration,
+    pub(super) ending: Ending,
+}
+
+/// What a call needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Demand {
+    /// All keys whose bits are set.
+    Exclusive(u8),
+    Read,
+    /// One of this many permits.
+    Permit(usize),
+}
+
+#[derive(Debug)]
+pub(super) enum Ending {
+    /// The call has won, and has sent its release at this time.
+    Released(Duration),
+    Failed(LockError),
+    Cancelled,
+}
+
+impl History {
+    pub(super) fn violations(&self) -> Vec<String> {
+        let judged = self.calls.iter().filter_map(|call| {
+            let rule = self.broken_rule(call)?;
+            let peak = self.most_rivals(call, &(call.began..call.returned));
+            Some(format!("{rule}, beside at most {peak} rivals: {call:?}"))
+        });
+        judged.collect()
+    }
+
+    fn broken_rule(&self, call: &CallRecord) -> Option<&'static str> {
+        let whole = call.began..call.returned;
+        let is_healthy = call.returned < self.healthy_until;
+        match &call.ending {
+            Ending::Failed(error) if error.is_contended() && self.has_room(call, &whole) => {
+                Some("refused without a cause")
+            }
+            Ending::Failed(error) if error.is_timeout() && self.has_missed_room(call) => {
+                Some("timed out beside room")
+            }
+            Ending::Failed(error) if is_healthy && !error.is_contended() => {
+                Some("reported an outage of healthy nodes")
+            }
+            Ending::Released(_) | Ending::Failed(_) | Ending::Cancelled => {
+                let is_slow = call.returned - call.began > self.round_trip * TRY_ROUND_TRIPS;
+                let is_judged = is_healthy && call.max_wait.is_zero();
+                (is_judged && is_slow && self.has_room(call, &whole)).then_some("a slow try")
+            }
+        }
+    }
+
+    /// Whether a wait had room during its last round trips, while a quorum answered.
+    fn has_missed_room(&self, call: &CallRecord) -> bool {
+        let last = call.returned - self.round_trip * WAIT_ROUND_TRIPS..call.returned;
+        let is_excused = overlap(&last, &self.stall) || self.may_miss_notification(call, &last);
+        call.began <= last.start && !is_excused && self.has_room(call, &last)
+    }
+
+    /// Whether the client of `call` may have slept through a release in `period`, because the queue
+    /// node had begun to hang. That takes a waiter that had registered before, or a call that has time
+    /// to give up on that node, and so moves its client to a queue that releases do not notify yet.
+    fn may_miss_notification(&self, call: &CallRecord, period: &Range<Duration>) -> bool {
+        let unnoticed = self.hung_from..self.hung_from.saturating_add(HANG_UNNOTICED);
+        let mut of_client = self.calls.iter().filter(|it| it.client == call.client);
+        overlap(period, &unnoticed)
+            && of_client.any(|other| {
+                let lasted = other
+                    .returned
+                    .saturating_sub(other.began.max(self.hung_from));
+                let was_waiting = (other.began..other.returned).contains(&self.hung_from);
+                other.began <= period.end && (was_waiting || lasted >= NODE_TIMEOUT)
+            })
+    }
+
+    /// Whether the other callers left room for `call` throughout `period`.
+    fn has_room(&self, call: &CallRecord, period: &Range<Duration>) -> bool {
+        self.most_rivals(call, period) < call.demand.capacity()
+    }
+
+    /// Returns the highest number of other callers that were in the way of `call` at one moment of
+    /// `period`.
+    fn most_rivals(&self, call: &CallRecord, period: &Range<Duration>) -> usize {
+        let others = self.calls.iter().filter(|it| !std::ptr::eq(*it, call));
+        let rivals = others.filter(|other| other.demand.competes_with(call.demand));
+        let presences = rivals.map(|rival| self.presence(rival));
+        let presences: Vec<_> = presences.filter(|it| overlap(it, period)).collect();
+        let present_at = |moment| presences.iter().filter(|it| it.contains(&moment)).count();
+        let arrivals = presences.iter().map(|it| it.start.max(period.start));
+        arrivals.map(present_at).max().unwrap_or(0)
+    }
+
+    /// Returns the period in which a caller needs room: from its call until its release, rollback or
+    /// leave has reached the nodes, and the news of that has reached the other clients.
+    fn presence(&self, call: &CallRecord) -> Range<Duration> {
+        let sent = match call.ending {
+            Ending::Released(sent) => sent,
+            Ending::Failed(_) | Ending::Cancelled => call.returned,
+        };
+        let in_flight = sent..sent + self.round_trip;
+        if overlap(&in_flight, &self.stall) {
+            call.began..self.stall.end + self.round_trip
+        } else {
+            call.began..in_flight.end
+        }
+    }
+}
+
+impl Demand {
+    fn competes_with(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Exclusive(keys), Self::Exclusive(others)) => keys & others != 0,
+            (Self::Read, Self::Read) => false,
+            (Self::Exclusive(_) | Self::Read | Self::Permit(_), _) => true,
+        }
+    }
+
+    /// The number of rivals that leaves no room.
+    fn capacity(self) -> usize {
+        match self {
+            Self::Exclusive(_) | Self::Read => 1,
+            Self::Permit(permits) => permits,
+        }
+    }
+}
+
+fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
+    one.start <= other.end && other.start < one.end
+}
 
 /// What the clients try for in each round. A round leaves refused clients behind, which remember in
 /// the next round that the lock was wanted. The readers use the name of the mutex.
@@ -16,6 +191,7 @@ pub(super) const ROUNDS: [LockKind; 5] = [
     LockKind::Permit,
 ];
 
+/// Judges rounds of simultaneous tries.
 #[derive(Default)]
 pub(super) struct RefusalOracle(Mutex<Tally>);
 
