@@ -75,7 +75,7 @@ pub(super) fn with_required_ttl(settings: &Settings, timings: Timings) -> Option
 }
 
 /// Returns the requirements of `settings` that `timings` would miss.
-fn missed_with(settings: &Settings, timings: Timings) -> Vec<SettingsError> {
+pub(crate) fn missed_with(settings: &Settings, timings: Timings) -> Vec<SettingsError> {
     let changed = timings.with_requirements_of(settings);
     changed.map_or_default(|changed| changed.missed_requirements())
 }
