@@ -84,13 +84,15 @@ pub(crate) fn missed_with(settings: &Settings, timings: Timings) -> Vec<Settings
 pub(super) fn describe_missed(
     settings: &Settings,
     fitted: Result<Timings, Timings>,
+    recommend: impl Fn(Timings) -> Timings,
 ) -> Vec<String> {
     let mut missed = settings.missed_requirements();
     let mut conflict = None;
     match fitted {
         Ok(_) => missed.retain(|missed| missed.setting() == "tolerated_failures"),
         Err(needed) if missed_with(settings, Timings::of(settings)).is_empty() => {
-            conflict = Some(describe_conflict(settings, needed));
+            let remedy = describe_remedy(settings, needed, recommend);
+            conflict = Some(format!("{}. {remedy}", describe_conflict(settings, needed)));
         }
         // The current values miss a requirement on any nodes.
         Err(_) => {}
@@ -119,10 +121,34 @@ fn describe_conflict(settings: &Settings, needed: Timings) -> String {
         }
     }
     format!(
-        "these nodes cannot meet {}. They need {}, and then {}. No change is proposed. Make the \
-         nodes faster, lower a timeout that is longer than they need, or relax the requirement",
+        "these nodes cannot meet {}. They need {}, and then {}. No change is proposed",
         requirements.join(" and "),
         needed.changes_from(Timings::of(settings)).join(", "),
         figures.join(", and "),
     )
+}
+
+/// Says how to resolve the conflict between the requirements and the timings `needed`.
+fn describe_remedy(
+    settings: &Settings,
+    needed: Timings,
+    recommend: impl Fn(Timings) -> Timings,
+) -> String {
+    let ttls = needed.with_requirements_of(settings);
+    let ttls = ttls.as_ref().and_then(required_ttls);
+    let shorter = ttls.map(|ttls| *ttls.end());
+    let shorter = shorter.filter(|&ttl| {
+        let timings = Timings { ttl, ..needed };
+        ttl < settings.ttl() && recommend(timings) == timings
+    });
+    if let Some(ttl) = shorter {
+        return format!("Lower ttl to {ttl:?}, and run `redlock tune` again");
+    }
+    if !rules::survives_outages(Timings::of(settings)) {
+        return "With the current ttl, a holder survives no outage. Lower node_timeout and \
+                connect_timeout as far as the nodes allow, or relax the requirement"
+            .to_owned();
+    }
+    "Make the nodes faster, lower a timeout that is longer than they need, or relax the requirement"
+        .to_owned()
 }
