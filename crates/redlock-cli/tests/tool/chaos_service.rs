@@ -303,7 +303,7 @@ fn a_service_whose_lock_stops_changing_hands_fails_the_run_as_stalled() {
     let options = "--json --scenario mine.toml --max-service-gap 5s --report . -- sh service.sh";
     let expected = json!({
         "violations": [{ "kind": "stalled" }],
-        "wrong": ["instance 0 has held lock:x since …, while instance 0 waited for it. Pass `--kept-lock lock:x`…can take 6s", "…--max-service-gap of 5s"],
+        "wrong": ["look for a leaked guard…instance 0 has held lock:x since …, while instance 0 waited for it…can take 6s…`--kept-lock lock:x`…", "…--max-service-gap of 5s"],
         "service": { "locks": [{ "lock": "lock:x", "hits": 0 }] },
     });
     let chaos = start(&scene, options);

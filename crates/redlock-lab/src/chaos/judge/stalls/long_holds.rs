@@ -1,5 +1,4 @@
-//! The rule that no hold may last twice the scenario's `recovery` while others wait for it. Its
-//! messages say what was observed, and name no cause.
+//! The rule that no hold may last twice the scenario's `recovery` while others wait for it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -84,7 +83,7 @@ impl Recovery<'_> {
     fn stall_of(&self, hold: &ObservedHold, group: &str) -> Stall {
         let period = hold.from..hold.until.min(self.period.end);
         let mut text = format!(
-            "{} has held {} since {}",
+            "look for a leaked guard or a task that hangs: {} has held {} since {}",
             self.instance_name(hold.instance),
             hold.label(),
             self.format_time(hold.from),
@@ -103,10 +102,10 @@ impl Recovery<'_> {
             text += &self.describe_other_locks(instance, hold.name(), &just_before(period.end));
         }
         text += &format!(
-            ". Pass `{}` if it may be held for good, or raise the scenario's `recovery` \
-             if the work can take {}",
-            kept_lock_flag(group),
+            ". If the service is correct, raise the scenario's `recovery` for work that can take {}, \
+             or pass `{}` for a lock that is held for good",
             setting(self.hold_limit()),
+            kept_lock_flag(group),
         );
         Stall { kind, period, text }
     }
