@@ -1,11 +1,14 @@
-//! The rule that no hold may last twice the scenario's `recovery` while others wait for it.
+//! The rule that no hold may last twice the scenario's `recovery` while others wait for it, and the
+//! warning about other long holds. On the nodes, a leak that `max_hold` ends looks like a long job.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
 use redlock_console::output::setting;
 
+use super::super::lock_usage::Usage;
 use super::{Recovery, Stall, StallKind, just_before, kept_lock_flag};
 use crate::chaos::service::hold::ObservedHold;
 
@@ -16,16 +19,23 @@ const WAIT_MIN: Duration = Duration::from_secs(1);
 const NAMES_SHOWN: usize = 4;
 
 impl Recovery<'_> {
-    /// Returns a stall for each group of locks with a hold that has reached the limit. One call can
-    /// hold many locks, so the oldest hold with waiters stands for its group.
+    /// Returns a stall for each group of locks with a long hold.
     pub(super) fn long_holds(&self) -> Vec<Stall> {
         let groups = self.usage.groups.values();
-        let stalls = groups.filter_map(|group| {
-            let mut long = group.holds.iter().filter(|hold| self.is_too_long(hold));
-            let awaited = long.clone().find(|hold| !self.waiters(hold).is_empty());
-            Some(self.stall_of(awaited.or_else(|| long.next())?, &group.name()))
-        });
-        stalls.collect()
+        groups.filter_map(|group| self.long_hold(group)).collect()
+    }
+
+    /// One call can hold many locks, so one hold stands for its group: the oldest that fails the run,
+    /// or else the longest.
+    fn long_hold(&self, group: &Usage<'_>) -> Option<Stall> {
+        let holds = group.holds.iter();
+        let mut too_long = holds.clone().filter(|hold| self.is_too_long(hold));
+        if let Some(hold) = too_long.find(|hold| !self.waiters(hold).is_empty()) {
+            return Some(self.stall_of(hold, group, StallKind::Blocked));
+        }
+        let long = holds.filter(|hold| self.is_too_long(hold) || self.is_long_for_busy_lock(hold));
+        let longest = long.min_by_key(|hold| Reverse(self.judged_length(hold)))?;
+        Some(self.stall_of(longest, group, StallKind::LongHold))
     }
 
     /// Whether a hold from before the planned end can still reach the limit, or has ended too recently
@@ -52,11 +62,25 @@ impl Recovery<'_> {
         2 * self.planned
     }
 
-    /// The key of a killed holder rightly blocks its lock for a TTL.
     pub(super) fn is_too_long(&self, hold: &ObservedHold) -> bool {
-        self.judged_length(hold) >= self.hold_limit()
-            && hold.orphaned_at.is_none()
-            && !self.may_be_kept(hold)
+        self.has_lasted(hold, self.hold_limit())
+    }
+
+    /// Half of the period, because a hand-over from one long hold to the next can split it.
+    fn warning_limit(&self) -> Duration {
+        self.planned / 2
+    }
+
+    /// A lock whose guards all leak is not in steady use, but it has waiters.
+    fn is_long_for_busy_lock(&self, hold: &ObservedHold) -> bool {
+        self.has_lasted(hold, self.warning_limit())
+            && (self.usage.locks[hold.name()].is_steady() || !self.waiters(hold).is_empty())
+    }
+
+    /// Whether a hold has reached `limit` without an excuse. The key of a killed holder rightly blocks
+    /// its lock for a TTL.
+    fn has_lasted(&self, hold: &ObservedHold, limit: Duration) -> bool {
+        self.judged_length(hold) >= limit && hold.orphaned_at.is_none() && !self.may_be_kept(hold)
     }
 
     /// Whether a token or the user has said that this key may stay for good.
@@ -79,24 +103,33 @@ impl Recovery<'_> {
         }
     }
 
-    /// `group` is the name under which the table of locks has this hold.
-    fn stall_of(&self, hold: &ObservedHold, group: &str) -> Stall {
+    /// Describes a long hold of `group`.
+    fn stall_of(&self, hold: &ObservedHold, group: &Usage<'_>, kind: StallKind) -> Stall {
+        let limit = if self.is_too_long(hold) {
+            self.hold_limit()
+        } else {
+            self.warning_limit()
+        };
         let period = hold.from..hold.until.min(self.period.end);
-        let mut text = format!(
-            "look for a leaked guard or a task that hangs: {} has held {} since {}",
-            self.instance_name(hold.instance),
-            hold.label(),
-            self.format_time(hold.from),
-        );
+        let holder = self.instance_name(hold.instance);
+        let lock = hold.label();
+        let from = self.format_time(hold.from);
+        let mut text = "look for a leaked guard or a task that hangs: ".to_owned();
+        text += &if self.is_open(hold) {
+            format!("{holder} has held {lock} since {from}")
+        } else {
+            format!(
+                "{holder} held {lock} from {from} to {}",
+                self.format_time(hold.until)
+            )
+        };
         let mut instances = self.waiters(hold);
-        let kind = if instances.is_empty() {
+        if instances.is_empty() {
             text += ", and nobody waited for it";
-            StallKind::Unawaited
         } else {
             let waiters = instances.iter().map(|one| self.instance_name(*one));
             text += &format!(", while {} waited for it", list(waiters));
-            StallKind::Blocked
-        };
+        }
         instances.insert(hold.instance);
         for instance in instances {
             text += &self.describe_other_locks(instance, hold.name(), &just_before(period.end));
@@ -104,8 +137,8 @@ impl Recovery<'_> {
         text += &format!(
             ". If the service is correct, raise the scenario's `recovery` for work that can take {}, \
              or pass `{}` for a lock that is held for good",
-            setting(self.hold_limit()),
-            kept_lock_flag(group),
+            setting(limit),
+            kept_lock_flag(&group.name()),
         );
         Stall { kind, period, text }
     }
