@@ -26,7 +26,7 @@ const DEADLOCK_FACTOR: u32 = 10;
 
 impl<'a> Recovery<'a> {
     pub(super) fn first_deadlock(&self) -> Option<Stall> {
-        let long = self.released_long_holds();
+        let long = self.suspect_holds();
         long.iter().find_map(|latest| {
             let start = latest.from.max(self.period.start);
             let end = self.log.standstills.deadline(start, DEADLOCK_MIN);
@@ -68,13 +68,18 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the holds of the recovery period that are long enough for a deadlock. Only a release
-    /// suggests that a timeout has ended the holder's wait.
-    fn released_long_holds(&self) -> Vec<&'a ObservedHold> {
+    /// suggests that a timeout has ended the holder's wait, but the run may end before that.
+    fn suspect_holds(&self) -> Vec<&'a ObservedHold> {
         let holds = self.log.service.locks.holds().iter();
         holds
-            .filter(|hold| hold.is_released && self.judged_length(hold) >= DEADLOCK_MIN)
-            .filter(|hold| !self.is_declared_kept(hold))
+            .filter(|hold| self.judged_length(hold) >= DEADLOCK_MIN && !self.is_declared_kept(hold))
+            .filter(|hold| hold.is_released || self.is_cut_short(hold))
             .collect()
+    }
+
+    /// Whether the run has ended without waiting for the release of a hold that should have one.
+    fn is_cut_short(&self, hold: &ObservedHold) -> bool {
+        self.is_open(hold) && hold.from >= self.planned_end() && !self.may_be_kept(hold)
     }
 
     /// Whether `hold` is a permit of a semaphore whose waiters get other permits within `period`.

@@ -42,8 +42,7 @@ impl Recovery<'_> {
     /// for its waiters to continue.
     pub(super) fn has_undecided_hold(&self) -> bool {
         let now = self.period.end;
-        let standstills = &self.log.standstills;
-        let planned_end = standstills.deadline(self.period.start, self.planned);
+        let planned_end = self.planned_end();
         let holds = self.log.service.locks.holds().iter();
         holds
             .take_while(|hold| hold.from < planned_end)
@@ -84,7 +83,7 @@ impl Recovery<'_> {
     }
 
     /// Whether a token or the user has said that this key may stay for good.
-    fn may_be_kept(&self, hold: &ObservedHold) -> bool {
+    pub(super) fn may_be_kept(&self, hold: &ObservedHold) -> bool {
         hold.is_work_finished
             || self.log.service.locks.is_election(hold.name())
             || self.is_declared_kept(hold)
