@@ -18,8 +18,8 @@ pub(super) const SERVICE_TABLE: &str = "redlock";
 
 /// The settings that are reported in any table, because ignoring them can give a lock two holders. A
 /// line that is appended to a file ends up in its last table. So are the requirements, whose check
-/// would pass without them. Other settings are reported only at the top level, because many tables
-/// have a `ttl` or a `connect_timeout` of their own.
+/// would pass without them. Other settings are reported only at the top level and under `[retry]`,
+/// because many tables have a `ttl` or a `connect_timeout` of their own.
 const REPORTED_ANYWHERE: [&str; 6] = [
     "key_prefix",
     "quorum",
@@ -92,12 +92,18 @@ fn tables_in<'a, 'i>(value: &'a DeValue<'i>) -> impl Iterator<Item = &'a DeTable
 
 impl StrayKind {
     fn of(path: &str, name: &str, value: &DeValue<'_>) -> Option<Self> {
-        if name == SERVICE_TABLE && value.is_table() {
-            return Some(Self::NestedTable);
+        if name == SERVICE_TABLE
+            && let Some(table) = value.as_table()
+        {
+            let mut names = table.keys().map(|key| key.get_ref());
+            let has_setting = names.any(|name| Setting::find_by_name(name).is_some());
+            return has_setting.then_some(Self::NestedTable);
         }
         let is_reported_anywhere =
             REPORTED_ANYWHERE.contains(&name) || REQUIREMENTS.contains(&name);
-        let setting = Setting::find_by_name(if is_reported_anywhere { name } else { path })?;
+        let setting = Setting::find_by_name(if is_reported_anywhere { name } else { path });
+        // Our own header `[retry]` ends the table, and takes the settings below it along.
+        let setting = setting.or_else(|| Setting::find_by_name(path.strip_prefix("retry.")?))?;
         let is_reported = !setting.is_per_node() && !NEVER_REPORTED.contains(&setting.name());
         is_reported.then_some(Self::Setting(setting.name()))
     }
@@ -133,11 +139,13 @@ impl fmt::Display for StrayKey {
                  docs/change-nodes.md, \"Move locks\". To end this warning, set key_prefix in that \
                  table to the prefix that this client uses now, or to \"\" for none",
             ),
-            StrayKind::Setting("nodes" | "next_nodes") | StrayKind::NestedTable => f.write_str(
-                "Do not change the nodes or the key_prefix of that table in a rolling deploy, \
+            StrayKind::Setting("nodes" | "next_nodes" | "next_quorum") | StrayKind::NestedTable => {
+                f.write_str(
+                    "Do not change the nodes or the key_prefix of that table in a rolling deploy, \
                  which can give a lock two holders; see docs/configuration.md, \"Your service's \
                  own file\"",
-            ),
+                )
+            }
             StrayKind::Setting(setting) => write!(
                 f,
                 "If it is meant for locks, move it there. If it is your service's own, set \
