@@ -76,7 +76,8 @@ impl SharedLease {
         let (outcome, fanout) = self.set_final_expiry(state, &ended, now).await;
         match outcome {
             LeaveOutcome::Kept => {
-                round.restore_where_denied(nodes, fanout, &ended, Retries::UntilRivalsRollBack);
+                let retries = Retries::UntilRivalsRollBack;
+                round.restore_where_denied(nodes, fanout, &ended, retries, |_| {});
                 Ok(())
             }
             LeaveOutcome::Elapsed => {
