@@ -7,8 +7,10 @@ use std::time::Duration;
 
 #[cfg(feature = "config")]
 use crate::RedlockBuilder;
+use crate::protocol::SetStatus;
 use crate::{
-    Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, Settings, SettingsError,
+    Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, ReleaseError, Released,
+    Settings, SettingsError, TokenLock,
 };
 
 #[cfg(feature = "config")]
@@ -73,6 +75,15 @@ pub async fn slots_with_keys(
     let semaphore = redlock.semaphore(name, permits)?;
     let nodes = &redlock.coordinator.nodes;
     Ok(nodes.slots_with_keys(semaphore.resource()).await)
+}
+
+/// Like [`TokenLock::release`], for a token that may belong to a `take` in progress. A repeat would
+/// remove the keys of that lock after it has been granted.
+pub async fn release_without_repeats(
+    lock: &TokenLock,
+    token: &str,
+) -> Result<Released, ReleaseError> {
+    lock.release_with_status(token, SetStatus::Answered).await
 }
 
 /// Returns the value of [`OtherClients::Different`](crate::OtherClients::Different).
