@@ -29,7 +29,10 @@ impl ActiveQuorums {
         memberships: impl Iterator<Item = &'a Membership>,
         ids: &[&str],
     ) -> Option<Self> {
-        let lists = memberships.flat_map(Membership::voter_sets).map(|list| {
+        // Each node's record repeats the same voter sets, usually a single one.
+        let mut voter_sets: Vec<_> = memberships.flat_map(Membership::voter_sets).collect();
+        voter_sets.dedup();
+        let lists = voter_sets.into_iter().map(|list| {
             let ours = ids.iter().enumerate().filter(|(_, id)| list.contains(id));
             let ours: NodeSet = ours.map(|(node, _)| NodeId(node)).collect();
             // Saturate, because `ours` can outnumber the voter set: two of our nodes briefly have
