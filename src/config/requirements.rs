@@ -106,5 +106,6 @@ fn format_range<T: fmt::Debug + PartialEq>(range: &RangeInclusive<T>) -> String 
     format!("between {:?} and {:?}", range.start(), range.end())
 }
 
-#[cfg(all(test, feature = "config"))]
+#[cfg(test)]
+#[cfg(feature = "config")]
 mod tests;
