@@ -96,7 +96,8 @@ impl StrayKind {
             && let Some(table) = value.as_table()
         {
             let mut names = table.keys().map(|key| key.get_ref());
-            let has_setting = names.any(|name| Setting::find_by_name(name).is_some());
+            let has_setting =
+                names.any(|name| name == "retry" || Setting::find_by_name(name).is_some());
             return has_setting.then_some(Self::NestedTable);
         }
         let is_reported_anywhere =
