@@ -395,6 +395,7 @@ fn info_fields_of_the_simulated_server_match_those_of_a_real_one() {
     let own = [
         "run_id",
         "connected_clients",
+        "used_memory",
         "uptime_in_seconds",
         "number_of_cached_scripts",
         "master_replid",
