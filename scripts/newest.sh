@@ -12,7 +12,7 @@ main() {
     share_one_version
     cd "$copy"
     cargo update
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    export CARGO_INCREMENTAL=0
     exec make test ARGS="$*" CARGO_TARGET_DIR="$copy/target" RUSTFLAGS="-D warnings"
 }
 
