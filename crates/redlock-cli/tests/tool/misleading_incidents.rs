@@ -19,7 +19,7 @@ fn init_of_added_nodes_lets_a_client_with_both_lists_lock_at_once() {
 
     let page = include_str!("../../../../docs/change-nodes.md");
     let session = named_block(page, "init-new-servers");
-    let command = session.lines().next().unwrap().trim_start_matches("$ ");
+    let command = session.lines().next().unwrap().split_once("$ ").unwrap().1;
     let command = command.replace("redis://b", &urls[1]);
     let command = command.replace("redis://c", &urls[2]);
     scene.shell(&command).finish().quietly(0);
