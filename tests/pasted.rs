@@ -91,8 +91,17 @@ fn doc_examples_that_need_only_clients_succeed() {
     cargo(package.path(), &["test", "--lib"]);
 }
 
+/// What the commands of the registry's readme add, with this checkout in place of the published crate.
+const PUBLISHED_DEPENDENCIES: &str = r#"[dependencies]
+redlock-quorum = { git = "https://git.example.com/you/redlock-quorum" }
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+"#;
+
 /// The dependencies that a page lists. A page that lists none continues the guide.
 fn dependencies_of(page: &str) -> String {
+    if page.contains("cargo add redlock-quorum") {
+        return PUBLISHED_DEPENDENCIES.to_owned();
+    }
     let mut tables = blocks(page, "toml");
     tables.retain(|block| block.contains("dependencies]"));
     if tables.is_empty() {
