@@ -1,7 +1,8 @@
-//! The oracle for refusals. It judges the [`History`] of all calls for one lock:
+//! The oracle for refusals. It judges the [`History`] of all calls for one lock. A call has *room*
+//! while the other callers' claims leave the lock, or one of its permits, available to it.
 //!
-//! 1. `Contended` needs a cause: at some moment of the call, other callers left no room. Slow or
-//!    failing nodes are no such cause.
+//! 1. `Contended` needs a cause: at some moment, the call had no room. Slow or failing nodes are no
+//!    such cause.
 //! 2. A wait does not time out if it had room during its last [`WAIT_ROUND_TRIPS`], while a quorum
 //!    answered.
 //! 3. On healthy nodes, a call fails with no other error than `Contended`.
