@@ -33,7 +33,10 @@ pub(crate) struct Args {
     page: Option<String>,
     /// The heading of a section, which is printed with its subsections.
     #[arg(allow_hyphen_values = true)]
-    section: Vec<String>,
+    section: Option<String>,
+    /// Further words. A list that allowed hyphens would take every later option as a word.
+    #[arg(hide = true)]
+    words: Vec<String>,
 }
 
 pub(crate) fn run(args: &Args, report: Report) -> Result<Exit, Failure> {
@@ -41,7 +44,8 @@ pub(crate) fn run(args: &Args, report: Report) -> Result<Exit, Failure> {
         output::print(&list_pages())?;
         return Ok(Exit::SUCCESS);
     };
-    match find(reference, &args.section.join(" ")) {
+    let heading = [args.section.as_slice(), &args.words].concat().join(" ");
+    match find(reference, &heading) {
         Ok(text) => output::print(&text).map(|()| Exit::SUCCESS),
         Err(choices) => {
             report.notice(choices);
