@@ -4,7 +4,7 @@
 //! 1. `Contended` needs a cause: at some moment, the call had no room. Slow or failing nodes are no
 //!    such cause.
 //! 2. A wait does not time out if it had room during its last [`WAIT_ROUND_TRIPS`], while a quorum
-//!    answered.
+//!    answered. For a reader, those are [`READ_ROUND_TRIPS`].
 //! 3. On healthy nodes, a call fails with no other error than `Contended`.
 //! 4. On healthy nodes, a try that has room throughout ends within [`TRY_ROUND_TRIPS`].
 //!
@@ -24,12 +24,16 @@ use crate::LockError;
 /// Covers a late registration, an attempt with a stale fencing token, and the three round trips before
 /// its deadline in which a waiter makes way for the next.
 const WAIT_ROUND_TRIPS: u32 = 10;
+/// After a writer, the waiting readers join client by client, which takes two round trips each.
+const READ_ROUND_TRIPS: u32 = 14;
 /// Covers a few collisions for a slot, a backoff, and an attempt with a stale fencing token.
 const TRY_ROUND_TRIPS: u32 = 12;
 const NODE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a lock can stay free after its queue node has begun to hang, because releases notify only
-/// there: until the node is silent, and a waiter that slept meanwhile has polled.
-const HANG_UNNOTICED: Duration = Duration::from_millis(2250);
+/// The time without a reply after which a client stops using a node.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
+/// How long clients can disagree about the queue node after it has begun to hang, or has stalled.
+/// Meanwhile a release may notify no waiter, and only a poll finds the free lock.
+const DISAGREEMENT: Duration = Duration::from_millis(2250);
 
 /// All calls for one lock, and the state of the nodes meanwhile.
 pub(super) struct History {
@@ -40,7 +44,7 @@ pub(super) struct History {
     pub(super) healthy_until: Duration,
     /// The period in which no quorum answered.
     pub(super) stall: Range<Duration>,
-    /// When the queue node began to hang; `Duration::MAX` if it did not.
+    /// When the queue node began to hang, alone or in the stall; `Duration::MAX` if it did not.
     pub(super) hung_from: Duration,
 }
 
@@ -106,25 +110,32 @@ impl History {
 
     /// Whether a wait had room during its last round trips, while a quorum answered.
     fn has_missed_room(&self, call: &CallRecord) -> bool {
-        let last = call.returned - self.round_trip * WAIT_ROUND_TRIPS..call.returned;
+        let round_trips = match call.demand {
+            Demand::Read => READ_ROUND_TRIPS,
+            Demand::Exclusive(_) | Demand::Permit(_) => WAIT_ROUND_TRIPS,
+        };
+        let last = call.returned - self.round_trip * round_trips..call.returned;
         let is_excused = overlap(&last, &self.stall) || self.may_miss_notification(call, &last);
         call.began <= last.start && !is_excused && self.has_room(call, &last)
     }
 
     /// Whether the client of `call` may have slept through a release in `period`, because the queue
-    /// node had begun to hang. That takes a waiter that had registered before, or a call that has time
-    /// to give up on that node, and so moves its client to a queue that releases do not notify yet.
+    /// node had begun to hang. That takes a waiter that had registered before, or a client that has had
+    /// time to give up on that node, and so waits in a queue that releases do not notify yet.
     fn may_miss_notification(&self, call: &CallRecord, period: &Range<Duration>) -> bool {
-        let unnoticed = self.hung_from..self.hung_from.saturating_add(HANG_UNNOTICED);
+        let stalled_for = self.stall.end - self.stall.start;
+        let agreed_from = self.hung_from.saturating_add(stalled_for + DISAGREEMENT);
+        let hung_for = period.end.saturating_sub(self.hung_from);
+        let is_silent = stalled_for.is_zero() && hung_for >= SILENT_AFTER;
         let mut of_client = self.calls.iter().filter(|it| it.client == call.client);
-        overlap(period, &unnoticed)
-            && of_client.any(|other| {
-                let lasted = other
-                    .returned
-                    .saturating_sub(other.began.max(self.hung_from));
-                let was_waiting = (other.began..other.returned).contains(&self.hung_from);
-                other.began <= period.end && (was_waiting || lasted >= NODE_TIMEOUT)
-            })
+        let has_met_hang = of_client.any(|other| {
+            let lasted = other
+                .returned
+                .saturating_sub(other.began.max(self.hung_from));
+            let was_waiting = (other.began..other.returned).contains(&self.hung_from);
+            other.began <= period.end && (was_waiting || lasted >= NODE_TIMEOUT)
+        });
+        overlap(period, &(self.hung_from..agreed_from)) && (is_silent || has_met_hang)
     }
 
     /// Whether the other callers left room for `call` throughout `period`.
@@ -137,11 +148,24 @@ impl History {
     fn most_rivals(&self, call: &CallRecord, period: &Range<Duration>) -> usize {
         let others = self.calls.iter().filter(|it| !std::ptr::eq(*it, call));
         let rivals = others.filter(|other| other.demand.competes_with(call.demand));
-        let presences = rivals.map(|rival| self.presence(rival));
+        let presences = rivals.flat_map(|rival| {
+            let kept = self.kept_permit(rival).filter(|_| call.max_wait.is_zero());
+            kept.into_iter().chain([self.presence(rival)])
+        });
         let presences: Vec<_> = presences.filter(|it| overlap(it, period)).collect();
         let present_at = |moment| presences.iter().filter(|it| it.contains(&moment)).count();
         let arrivals = presences.iter().map(|it| it.start.max(period.start));
         arrivals.map(present_at).max().unwrap_or(0)
+    }
+
+    /// Returns the period in which the dealer may keep a second permit for a winner: from its last
+    /// attempt until it has left the queue, or has taken back its reservation of another slot. A call
+    /// that was quicker than that has neither.
+    fn kept_permit(&self, call: &CallRecord) -> Option<Range<Duration>> {
+        let direct = self.round_trip * if call.max_wait.is_zero() { 2 } else { 1 };
+        let has_won = matches!(call.ending, Ending::Released(_));
+        (has_won && call.returned - call.began > direct)
+            .then(|| call.returned - self.round_trip..call.returned + self.round_trip)
     }
 
     /// Returns the period in which a caller needs room: from its call until its release, rollback or

@@ -171,7 +171,7 @@ impl Scenario {
             } else {
                 never..never
             },
-            hung_from: if self.fault == Fault::OneHung {
+            hung_from: if matches!(self.fault, Fault::OneHung | Fault::AllStall) {
                 fault_at
             } else {
                 never
