@@ -113,7 +113,7 @@ fn scenarios() -> Vec<Scenario> {
                 continue;
             }
             for arrivals in [Arrivals::Steady, Arrivals::Bursts] {
-                for occupancy in [30, 70, 100, 300] {
+                for occupancy in [30, 55, 70, 100, 300] {
                     for fault in [Fault::None, AllStall, OneDown, OneHung, OneFull, OneDistant] {
                         let seed = all.len() as u64;
                         all.push(Scenario {
@@ -323,20 +323,22 @@ impl Fault {
     }
 }
 
-/// Returns the scenarios of `make test`: each kind of lock, and each fault.
+/// Returns the scenarios of `make test`: each kind of lock, each fault, and those that have shown a bug.
 pub(super) fn quick_scenarios() -> Vec<Scenario> {
     use Arrivals::{Bursts, Steady};
     use Callers::{Mixed, ShortWaits, Tries};
 
     let cases = [
-        (Lock::Semaphore(48), Tries, Bursts, 70, Fault::None),
+        (Lock::Semaphore(48), Tries, Bursts, 55, Fault::None),
         (Lock::Semaphore(48), Mixed, Steady, 70, Fault::None),
         (Lock::Semaphore(48), Mixed, Bursts, 70, Fault::OneDown),
-        (Lock::Semaphore(48), ShortWaits, Bursts, 30, Fault::AllStall),
-        (Lock::Mutex, ShortWaits, Steady, 30, Fault::OneHung),
+        (Lock::Semaphore(48), Mixed, Bursts, 55, Fault::AllStall),
+        (Lock::Semaphore(48), ShortWaits, Steady, 70, Fault::OneHung),
+        (Lock::Semaphore(4), ShortWaits, Steady, 70, Fault::OneHung),
         (Lock::Semaphore(4), Mixed, Steady, 300, Fault::None),
         (Lock::Mutex, ShortWaits, Steady, 30, Fault::OneFull),
         (Lock::Multi, Mixed, Steady, 100, Fault::None),
+        (Lock::Multi, ShortWaits, Bursts, 30, Fault::None),
         (Lock::ReadWrite, Mixed, Steady, 70, Fault::OneDistant),
         (Lock::Election, Mixed, Bursts, 100, Fault::None),
         (Lock::Token, Tries, Steady, 100, Fault::AllStall),
@@ -346,7 +348,7 @@ pub(super) fn quick_scenarios() -> Vec<Scenario> {
     all
 }
 
-/// With `SIM_ALL_TURNS`, runs all scenarios.
+/// `make turns` runs all scenarios.
 #[test]
 fn every_refusal_has_a_cause() {
     let selected = match std::env::var_os("SIM_ALL_TURNS") {
