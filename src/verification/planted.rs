@@ -85,7 +85,7 @@ pub(crate) enum Fault {
     /// that were refused once stay refused.
     MarkRefusesTry,
     /// Only one try of a client at a time uses what the dealer has dealt, so simultaneous tries for
-    /// permits or read locks refuse each other.
+    /// permits or read locks delay each other.
     DealtOneAtATime,
     /// A client that is first on its queue node keeps handing the lock over to its own waiters,
     /// although other clients may wait on another node.

@@ -1,12 +1,11 @@
 //! The entry points of the simulation, for `make test` and `make sim`.
 
-use super::fair_turns;
 use super::membership::NodeLists;
 use super::outcome::Outcome;
 use super::shrink::{ShrunkFailure, shrink};
 use super::summary::run_seeds_until_failure;
 use super::workload::STRANDED_BURSTS;
-use super::{FaultSelection, RunConfig, membership_rng, run_seed};
+use super::{FaultSelection, RunConfig, fair_turns, membership_rng, refusal_sweep, run_seed};
 use crate::verification::planted::{self, Fault};
 use crate::verification::search_size;
 
@@ -83,8 +82,8 @@ fn planted_bugs_are_found() {
     };
     let mut missed = Vec::new();
     for bug in bugs {
-        if *bug == Fault::EndlessTurn {
-            missed.extend((!is_found_by_sweep(*bug)).then_some(*bug));
+        if let Some(sweep) = sweep_for(*bug) {
+            missed.extend((!is_found_by_sweep(*bug, sweep)).then_some(*bug));
             continue;
         }
         let seeds = (0..limit).filter(|seed| can_trigger(*bug, *seed));
@@ -110,17 +109,36 @@ fn planted_bugs_are_found() {
     assert!(missed.is_empty(), "not found in {limit} seeds: {missed:?}");
 }
 
-/// Whether `bug` starves a replica in the sweep of fair turns. The seeds have no distant zones.
-fn is_found_by_sweep(bug: Fault) -> bool {
+/// Runs the quick scenarios of a sweep, and returns their first violation.
+type Sweep = fn() -> Option<String>;
+
+/// Returns the sweep for a bug that no seed can show. The seeds have no distant zones, and do not time
+/// their tries.
+fn sweep_for(bug: Fault) -> Option<Sweep> {
+    if bug == Fault::EndlessTurn {
+        Some(|| {
+            let mut scenarios = fair_turns::quick_scenarios().into_iter();
+            scenarios.find_map(fair_turns::Scenario::find_starvation)
+        })
+    } else if bug == Fault::DealtOneAtATime {
+        Some(|| {
+            let mut scenarios = refusal_sweep::quick_scenarios().into_iter();
+            scenarios.find_map(|scenario| scenario.violations().pop())
+        })
+    } else {
+        None
+    }
+}
+
+fn is_found_by_sweep(bug: Fault, sweep: Sweep) -> bool {
     planted::plant(Some(bug));
-    let mut scenarios = fair_turns::quick_scenarios().into_iter();
-    let found = scenarios.find_map(|scenario| Some((scenario, scenario.find_starvation()?)));
+    let found = sweep();
     planted::plant(None);
-    let Some((scenario, starvation)) = found else {
+    let Some(violation) = found else {
         return false;
     };
-    println!("{:<22} {starvation}", format!("{bug:?}"));
-    assert_eq!(scenario.find_starvation(), None, "without {bug:?}");
+    println!("{:<22} {violation}", format!("{bug:?}"));
+    assert_eq!(sweep(), None, "without {bug:?}");
     true
 }
 
