@@ -74,6 +74,7 @@ pub(crate) fn evaluate_targets(records: &[Record]) -> Vec<Target> {
     evaluation.nodes();
     evaluation.links();
     evaluation.faults();
+    evaluation.refusals();
     evaluation.other_crates();
     evaluation.failures();
     evaluation.targets
@@ -214,6 +215,17 @@ impl Evaluation<'_> {
                 .against_condition("no failed node", ONE_TASK);
         self.add(&hung, LATENCY, AtMost(1.1));
         self.add(&hung, TAIL_LATENCY, AtMost(1.5));
+    }
+
+    /// The baseline only learns that the key exists. A try also reads who holds the lock.
+    fn refusals(&mut self) {
+        let condition = Condition {
+            call: Call::RefusedTry,
+            ..DEFAULT
+        };
+        let case = "refused tries, 64 tasks";
+        let many = Comparison::with_baseline("refusals", case, condition, Side::Ours);
+        self.add(&many, THROUGHPUT, AtLeast(0.55));
     }
 
     /// Compares cycles, and leaves out the slow links. There every client takes two round trips, so the ratio is 1 and
