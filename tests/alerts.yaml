@@ -177,6 +177,32 @@ tests:
           - exp_labels: { severity: warning, lock: never }
             exp_annotations: { summary: The periodic job never has not succeeded on any replica for 26 hours }
 
+  # StatsD has no such gauge before a job's first success.
+  - name: periodic jobs that never succeed, and have no time of a last success
+    interval: 1m
+    input_series:
+      - { series: 'redlock_job_ticks_total{lock="minutely", outcome="failed"}', values: 0+1x30 stale }
+      - { series: 'redlock_job_ticks_total{lock="hourly", outcome="failed"}', values: 0x59 1x59 2x59 }
+    alert_rule_test:
+      - alertname: RedlockPeriodicJobFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: minutely }
+            exp_annotations: { summary: The ticks of the periodic job minutely keep failing }
+      - alertname: RedlockPeriodicJobFailing
+        eval_time: 179m
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: hourly }
+            exp_annotations: { summary: The ticks of the periodic job hourly keep failing }
+      - { alertname: RedlockPeriodicJobOverdue, eval_time: 25h, exp_alerts: [] }
+      - alertname: RedlockPeriodicJobOverdue
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: { severity: warning, lock: minutely }
+            exp_annotations: { summary: The periodic job minutely has not succeeded on any replica for 26 hours }
+          - exp_labels: { severity: warning, lock: hourly }
+            exp_annotations: { summary: The periodic job hourly has not succeeded on any replica for 26 hours }
+
   - name: a periodic job whose replicas are all gone, and one that succeeds only in staging and in another service
     interval: 1h
     input_series:
