@@ -305,6 +305,8 @@ fn a_guard_that_outlives_its_runtime_reports_the_loss_and_keeps_others_out() {
         assert_matches!(guard.check(), Err(Loss::RuntimeEnded { .. }));
         let waiting = other.try_lock(name).max_wait(NODE_TIMEOUT / 2);
         contended(guest.block_on(waiting));
+        // No timer is left, and none is needed.
+        assert_matches!(block_on(guard.finish()), Err(LockError::Lost { .. }));
     }
 }
 
