@@ -1,5 +1,4 @@
-//! Scenarios in which clients connect to a server that refuses `SCRIPT LOAD`, because its memory is
-//! full.
+//! Scenarios with a server whose memory is full, so that it refuses new keys and `SCRIPT LOAD`.
 
 use redlock_sim::{Data, Persistence, Server, Version};
 use tokio::time::sleep;
@@ -60,5 +59,36 @@ async fn a_full_server_gets_a_quarantine_after_a_flush_and_after_an_empty_restar
                 matches!(nodes[0].failure(), Some(NodeFailure::Quarantined { .. }));
             assert!(is_quarantined, "{url}, {is_flushed}: {nodes:?}");
         }
+    }
+}
+
+/// Waiters avoid both nodes, and use the third one, whatever its rank for the lock.
+#[tokio::test(start_paused = true)]
+async fn a_release_notifies_a_waiter_beside_a_full_node_and_a_distant_one() {
+    let fleet = Fleet::new();
+    for client in 0..2 {
+        fleet.network.route((client, 1)).modify(|route| {
+            route.delay_min = SECOND / 25;
+            route.delay_max = route.delay_min;
+        });
+    }
+    let (holder, waiter) = (fleet.connect(0).await, fleet.connect(1).await);
+    sleep(SECOND * 30).await;
+    fleet.network.server_at(0).with(|server| {
+        server.settings_mut().max_memory = 1;
+        server.set_full(true);
+    });
+    sleep(SECOND * 30).await;
+    for name in (0..12).map(|number| format!("job-{number}")) {
+        let held = holder.lock(&name).await.unwrap();
+        let release = async {
+            sleep(SECOND / 5).await;
+            drop(held);
+            fleet.time.now()
+        };
+        let (released_at, next) = tokio::join!(release, waiter.lock(&name));
+        let waited = fleet.time.now() - released_at;
+        assert!(waited < SECOND * 3 / 10, "{name}: {waited:?}");
+        next.unwrap().finish().await.unwrap();
     }
 }
