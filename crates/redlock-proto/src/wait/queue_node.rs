@@ -76,9 +76,9 @@ impl QueueNodeHealth {
 ///
 /// If only the waiter sees a failure, the waiter's own polls find the free lock.
 ///
-/// `subscribed` has the nodes that can notify this client. Waiters prefer such nodes, however low
-/// their hashes are, and they need not be the same for every client. So if only some reachable nodes
-/// are subscribed, the release notifies on every reachable node.
+/// `subscribed` has the nodes that can notify this client, and are not full. Waiters prefer such nodes,
+/// however low their hashes are, and they need not be the same for every client. So if only some
+/// reachable nodes are subscribed, the release notifies on every reachable node.
 pub fn nodes_to_notify(
     list: ListQuorum,
     health: QueueNodeHealth,
