@@ -8,8 +8,9 @@ use std::assert_matches;
 use std::error::Error;
 use std::time::Duration;
 
+use futures::future::join_all;
 use redlock_quorum::testing::{InProcessCluster, contended, no_quorum};
-use redlock_quorum::{Guard, LockError, Loss, Redlock, RunError, SettingsError};
+use redlock_quorum::{Guard, LockError, Loss, NodeFailure, Redlock, RunError, SettingsError};
 
 const WAIT: Duration = Duration::from_secs(5);
 /// Long enough to be renewed in time even if the machine pauses for a while. A renewal, after a
@@ -345,4 +346,24 @@ async fn exceeding_max_wait_is_a_timeout_under_both_contention_and_outage() {
     cluster.cut_off();
     let outage = redlock.lock("free").max_wait(WAIT).await.unwrap_err();
     assert!(outage.is_timeout() && !outage.is_contended());
+}
+
+/// After a timeout, the client limits its attempts, and slow nodes cannot serve the burst in time.
+#[tokio::test(start_paused = true)]
+async fn a_try_that_is_held_back_until_its_time_ends_reports_not_sent() {
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    drop(redlock.try_lock("quick").await.unwrap()); // shows that the nodes are near
+    cluster.delay(Duration::from_millis(260));
+    redlock.try_lock("timed out").await.unwrap_err();
+    cluster.delay(Duration::from_millis(150));
+    let tries = (0..200).map(|number| redlock.try_lock(format!("free:{number}")));
+    let results = join_all(tries).await;
+    let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+    assert!(!errors.is_empty());
+    for error in errors {
+        let failure = error.votes().unwrap().failures().next();
+        assert_matches!(failure, Some((_, NodeFailure::NotSent)));
+        assert!(error.is_retryable() && !error.is_contended(), "{error}");
+    }
 }
