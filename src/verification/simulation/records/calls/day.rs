@@ -19,9 +19,9 @@ use crate::{ExtendError, Guard, TickOutcome};
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// A day has one fault in each of its two halves.
 const HALF_DAY: Duration = Duration::from_secs(5);
-pub(super) const CALLS: usize = 250;
+const CALLS: usize = 250;
 /// The TTLs of the locks that are held all day, in seconds.
-pub(super) const HOLDER_TTLS: [u32; 4] = [5, 5, 10, 10];
+const HOLDER_TTLS: [u32; 4] = [5, 5, 10, 10];
 const HOLD: Duration = Duration::from_millis(10);
 /// A TTL that ends before the client's own stall timeout.
 const SHORT_TTL: Duration = Duration::from_secs(3);
