@@ -75,6 +75,8 @@ struct ClientEnvState {
     /// runtime was blocked.
     suspended_wakers: Mutex<Vec<Waker>>,
     random: Mutex<StdRng>,
+    /// Each task on the client's runtime owns a clone.
+    tasks: Arc<()>,
 }
 
 /// Whether and how a client is paused.
@@ -109,7 +111,13 @@ impl ClientEnv {
             pause_state: Mutex::default(),
             suspended_wakers: Mutex::default(),
             random,
+            tasks: Arc::default(),
         })))
+    }
+
+    /// The number of the library's tasks on the client's runtime.
+    pub(super) fn task_count(&self) -> usize {
+        Arc::strong_count(&self.0.tasks) - 1
     }
 
     /// Pauses the process and stops its clock. Has no effect if the process is already paused.
@@ -245,7 +253,9 @@ impl Env for ClientEnv {
 
     fn wrap_task(&self, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         let shared = Arc::clone(&self.0);
+        let counted = Arc::clone(&shared.tasks);
         let unless_blocked = poll_fn(move |cx| {
+            let _counted = &counted;
             if shared.register_if_blocked(cx) {
                 Poll::Pending
             } else {
