@@ -39,31 +39,6 @@ fn nodes_with_key(fleet: &Fleet) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_renews_a_held_lock_until_its_guard_is_dropped_and_then_passes_it_on() {
-    let (fleet, stopping, other) = two_clients().await;
-    let guard = stopping.lock(KEY).await.unwrap();
-    let own_waiter = tokio::spawn(stopping.lock(KEY).max_wait(LONG));
-    sleep(SECOND).await;
-    let next = tokio::spawn(other.lock(KEY).max_wait(LONG));
-    assert!(!guard.is_draining());
-    let work = async {
-        guard.draining().await;
-        assert!(guard.is_draining());
-        sleep(TTL * 3).await;
-        assert!(!next.is_finished());
-        guard.check().unwrap();
-        drop(guard);
-        fleet.time.now()
-    };
-    let (drained, released_at) = join(stopping.drain(LONG), work).await;
-    assert_eq!(drained, Drained::InTime);
-    assert_eq!(own_waiter.await.unwrap().unwrap_err(), LockError::ShutDown);
-    drop(next.await.unwrap().unwrap());
-    assert!(fleet.time.now() - released_at < ROUND_TRIPS);
-    assert_eq!(stopping.stats().lost.total(), 0);
-}
-
-#[tokio::test(start_paused = true)]
 async fn at_the_timeout_a_lock_is_lost_and_its_keys_stay_until_they_expire() {
     let (fleet, stopping, other) = two_clients().await;
     let guard = stopping.lock(KEY).await.unwrap();
@@ -154,27 +129,6 @@ async fn a_shutdown_ends_a_drain_and_the_leases() {
     join(stopping.drain(LONG), stopping.shutdown()).await;
     assert!(fleet.time.now() - began < NODE_TIMEOUT + ROUND_TRIPS);
     assert_matches!(guard.check(), Err(Loss::ShutDown { .. }));
-}
-
-/// A holder passes `check` and begins a step. The client shuts down during that step.
-#[tokio::test(start_paused = true)]
-async fn after_a_shutdown_a_lock_is_passed_on_when_its_guard_is_dropped_or_its_keys_expire() {
-    for is_dropped in [true, false] {
-        let (fleet, stopping, other) = two_clients().await;
-        let guard = stopping.lock(KEY).await.unwrap();
-        let next = tokio::spawn(other.lock(KEY).max_wait(LONG));
-        let deadline = fleet.time.now() + guard.remaining();
-        stopping.shutdown().await;
-        sleep(TTL / 2).await;
-        assert!(!next.is_finished());
-        let mut free_at = deadline..deadline + TTL;
-        if is_dropped {
-            drop(guard);
-            free_at = fleet.time.now()..fleet.time.now() + ROUND_TRIPS;
-        }
-        drop(next.await.unwrap().unwrap());
-        assert!(free_at.contains(&fleet.time.now()), "{is_dropped}");
-    }
 }
 
 /// The process may exit as soon as `shutdown` returns.

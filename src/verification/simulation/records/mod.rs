@@ -7,6 +7,7 @@
 //! leaves the other rows alone, so that small shifts add up, and a diff shows no noise.
 
 mod calls;
+mod stops;
 
 use std::fmt::Write as _;
 use std::{env, fs};
