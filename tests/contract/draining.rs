@@ -3,8 +3,10 @@
 use std::assert_matches;
 use std::time::Duration;
 
-use redlock_quorum::{Drained, LockError, Loss};
+use redlock_quorum::testing::InProcessCluster;
+use redlock_quorum::{Drained, LockError, Loss, Role};
 
+use crate::rate_limits::Lines;
 use crate::support::{
     LONG, SLACK, client, eventually, key_set, no_keys, runtime, servers, tasks, value,
 };
@@ -60,20 +62,41 @@ fn a_lock_abandoned_by_a_drain_timeout_keeps_its_key_after_shutdown() {
 #[test]
 fn a_campaign_ends_with_the_runtime_of_its_client_and_keeps_its_key_for_a_step_in_progress() {
     let cluster = servers(1);
-    let (campaign, mut terms) = runtime().block_on(async {
+    let (campaign, mut terms, step) = runtime().block_on(async {
         let election = client(&cluster).await.election(KEY).unwrap();
         let campaign = election.spawn().unwrap();
         let mut terms = campaign.subscribe();
-        while terms.changed().await.unwrap().is_none() {}
-        (campaign, terms)
+        while let Role::Follower = terms.changed().await.unwrap() {}
+        let step = campaign.role();
+        (campaign, terms, step)
     });
-    assert!(!campaign.is_leader());
+    assert_matches!(campaign.role(), Role::Follower);
+    assert_matches!(&step, Role::Leader(leader) if !leader.is_valid());
     assert!(value(&cluster, 0, KEY).is_some());
     runtime().block_on(async {
-        assert_eq!(terms.changed().await, Ok(None));
-        assert_eq!(terms.changed().await, Err(LockError::RuntimeEnded));
+        assert_matches!(terms.changed().await, Ok(Role::Follower));
+        assert_matches!(terms.changed().await, Err(LockError::RuntimeEnded));
         campaign.resign().await;
     });
+}
+
+/// The default TTL is 10 s.
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_outlives_its_resigned_campaign_by_a_ttl_is_logged() {
+    for (seconds, warnings) in [(9, 0), (11, 1)] {
+        let lines = Lines::with("a step still has its guard");
+        let _listening = lines.listen();
+        let redlock = InProcessCluster::new().connect().await;
+        let campaign = redlock.election(KEY).unwrap().spawn().unwrap();
+        let mut terms = campaign.subscribe();
+        while let Role::Follower = terms.changed().await.unwrap() {}
+        let step = campaign.role();
+        campaign.resign().await;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        drop(step);
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert_eq!(lines.count(), warnings);
+    }
 }
 
 #[cfg(feature = "blocking")]
@@ -84,10 +107,10 @@ fn threads_drain_and_campaign_without_a_runtime() {
     let redlock = redlock.unwrap();
     let campaign = redlock.election("leader").unwrap().spawn().unwrap();
     let mut terms = campaign.subscribe();
-    while campaign.wait(terms.changed()).unwrap().is_none() {}
-    assert!(campaign.is_leader());
+    while let Role::Follower = campaign.wait(terms.changed()).unwrap() {}
+    assert_matches!(campaign.role(), Role::Leader(_));
     campaign.resign();
-    assert!(!campaign.is_leader());
+    assert_matches!(campaign.role(), Role::Follower);
 
     let guard = redlock.lock(KEY).unwrap();
     let worker = std::thread::spawn(move || {

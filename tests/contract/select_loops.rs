@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use redlock_quorum::testing::InProcessCluster;
-use redlock_quorum::{LeaderState, Redlock};
+use redlock_quorum::{LeaderState, Redlock, Role};
 use tokio::time::{sleep, timeout};
 
 const KEY: &str = "job";
@@ -91,14 +91,14 @@ async fn wait_for_event(
             let predecessor = election.campaign().await.unwrap();
             let campaign = election.spawn().unwrap();
             let mut terms = campaign.subscribe();
-            assert_eq!(terms.changed().await, Ok(None));
+            assert_matches!(terms.changed().await, Ok(Role::Follower));
             let step_down = async {
                 sleep(EVENT_DELAY).await;
                 predecessor.finish().await.unwrap();
             };
             let waiting = in_loop(patience, async || terms.changed().await);
-            let (term, ()) = tokio::join!(waiting, step_down);
-            assert!(term.unwrap().is_some());
+            let (role, ()) = tokio::join!(waiting, step_down);
+            assert_matches!(role, Ok(Role::Leader(_)));
         }
         Call::Lost => {
             let guard = redlock.lock(KEY).await.unwrap();
@@ -121,7 +121,7 @@ async fn wait_for_event(
         Call::Resign => {
             let campaign = election.spawn().unwrap();
             let mut terms = campaign.subscribe();
-            while terms.changed().await.unwrap().is_none() {}
+            while let Role::Follower = terms.changed().await.unwrap() {}
             in_loop(patience, async || campaign.resign().await).await;
             assert_eq!(election.leader().await, LeaderState::Vacant);
         }

@@ -7,7 +7,7 @@ use futures::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::fleet_scenarios::{Fleet, NODES};
-use crate::{Drained, LockError, Loss, Redlock, Retry};
+use crate::{Drained, LockError, Loss, Redlock, Retry, Role};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The default TTL.
@@ -193,8 +193,8 @@ async fn drain_after_refuses_terms_at_once_and_other_locks_when_requests_and_ter
         let refused = stopping.election("free").unwrap().try_campaign().await;
         assert_eq!(refused.err(), Some(LockError::ShutDown));
         let mut terms = follower.subscribe();
-        assert_eq!(terms.changed().await, Ok(None));
-        assert_eq!(terms.changed().await, Err(LockError::ShutDown));
+        assert_matches!(terms.changed().await, Ok(Role::Follower));
+        assert_matches!(terms.changed().await, Err(LockError::ShutDown));
     };
     let work = async {
         leadership.draining().await;

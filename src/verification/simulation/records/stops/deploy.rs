@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::verification::simulation::clock::{ClientEnv, TrueTime};
 use crate::verification::simulation::fleet_scenarios::{Fleet, NODES};
-use crate::{Campaign, Drained, LockError, Redlock};
+use crate::{Campaign, Drained, Leadership, LockError, Redlock, Role};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
@@ -65,9 +65,9 @@ pub(super) enum Caller {
     Handlers,
     /// Starts a task for each term, and aborts it at the end of the term.
     Supervisor,
-    /// A loop with steps of 3 s, which discard the campaign's answer before they work.
+    /// A loop with steps of 3 s, which discard their guard before they work.
     Careless,
-    /// A timer that keeps the campaign's answer during its sleep.
+    /// A timer that keeps its guard during its sleep.
     GuardInSleep,
 }
 
@@ -275,18 +275,18 @@ impl Process {
         let mut terms = campaign.subscribe();
         if caller == Caller::Supervisor {
             let mut worker = None;
-            while let Ok(term) = terms.changed().await {
+            while let Ok(role) = terms.changed().await {
                 worker.take().inspect(AbortHandle::abort);
-                if let Some(term) = term {
-                    worker = Some(self.spawn(Arc::clone(&self).lead_once(caller, term)));
+                if let Role::Leader(leader) = role {
+                    worker = Some(self.spawn(Arc::clone(&self).lead_once(caller, leader)));
                 }
             }
             return;
         }
-        while terms.changed().await.unwrap().is_none() {}
+        while let Role::Follower = terms.changed().await.unwrap() {}
         loop {
-            if let Some(term) = campaign.term() {
-                Arc::clone(&self).lead_once(caller, term).await;
+            if let Role::Leader(leader) = campaign.role() {
+                Arc::clone(&self).lead_once(caller, leader).await;
             }
             let is_timer = caller == Caller::Timer;
             sleep(if is_timer { MINUTE } else { SECOND * 2 / 5 }).await;
@@ -301,24 +301,24 @@ impl Process {
     }
 
     /// Does what `caller` does when its campaign answers that it leads.
-    async fn lead_once(self: Arc<Self>, caller: Caller, answer: impl Send + 'static) {
+    async fn lead_once(self: Arc<Self>, caller: Caller, leader: Arc<Leadership>) {
         match caller {
             Caller::Loop(seconds) | Caller::EndlessLoop(seconds) => {
-                self.step(answer, SECOND * seconds).await;
+                self.step(leader, SECOND * seconds).await;
             }
-            Caller::Timer => self.step(answer, SECOND / 4).await,
+            Caller::Timer => self.step(leader, SECOND / 4).await,
             Caller::Thread(seconds) => {
                 let threads_end = self.threads_end.clone();
-                let step = Arc::clone(&self).step(answer, SECOND * seconds);
+                let step = Arc::clone(&self).step(leader, SECOND * seconds);
                 let thread = self
                     .threads
                     .spawn(threads_end.run_until_cancelled_owned(step));
                 thread.await.unwrap();
             }
-            Caller::Handlers => drop(self.spawn(Arc::clone(&self).step(answer, SECOND * 2))),
-            Caller::Supervisor => self.step(answer, MINUTE).await,
+            Caller::Handlers => drop(self.spawn(Arc::clone(&self).step(leader, SECOND * 2))),
+            Caller::Supervisor => self.step(leader, MINUTE).await,
             Caller::Careless => {
-                drop(answer);
+                drop(leader);
                 self.step((), SECOND * 3).await;
             }
             Caller::GuardInSleep => {
