@@ -35,7 +35,7 @@ const RENEWAL_RETRY_MAX: Duration = Duration::from_millis(500);
 const TAKEOVER_LINGER: Duration = Duration::from_secs(2);
 
 /// A runtime that has run no task for this long is considered deadlocked. Its leases are left to
-/// expire, so that other clients get the locks.
+/// expire, so that other clients get the locks, unless their guards were checked within this time.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Starts the client's watchdog unless it is running. Each lock and each check of the renewer calls
@@ -79,7 +79,7 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
     let mut takeover: Option<Takeover> = None;
     while let Some(coordinator) = client.upgrade() {
         let now = coordinator.nodes.now();
-        let Some(overdue) = overdue_leases(&coordinator, now) else {
+        let Some(mut overdue) = overdue_leases(&coordinator, now) else {
             break;
         };
         let blocked_for = if overdue.is_empty() && takeover.is_none() {
@@ -88,8 +88,17 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
             heartbeat.probe_runtime(&coordinator.nodes, now)
         };
         if blocked_for > DEADLOCK_TIMEOUT {
-            stop_watching_deadlocked_runtime(&coordinator, blocked_for);
-            break;
+            // Look at all leases, because none is overdue right after its renewal.
+            let all = coordinator.schedule.leases_due_before(Moment::NEVER);
+            if !all
+                .iter()
+                .flatten()
+                .any(|lease| has_active_holder(lease, now))
+            {
+                stop_watching_deadlocked_runtime(&coordinator, blocked_for);
+                break;
+            }
+            overdue.retain(|lease| has_active_holder(lease, now));
         }
         let is_late = overdue.iter().any(|lease| lease.is_renewal_overdue(now));
         // Starting a takeover needs a permit. It is held until the next tick, which limits how many
@@ -142,6 +151,10 @@ fn overdue_leases(coordinator: &Coordinator, now: Moment) -> Option<Vec<Arc<Shar
     } else {
         schedule.leases_due_before(now.saturating_sub(CHECK_INTERVAL))
     }
+}
+
+fn has_active_holder(lease: &SharedLease, now: Moment) -> bool {
+    lease.lock_inner().holder_seen_at.until(now) <= DEADLOCK_TIMEOUT
 }
 
 /// Spawns a rate-limited warning on the client's runtime, which logs it once it is unblocked.

@@ -250,15 +250,24 @@ async fn a_watchdog_that_failed_to_start_is_started_by_the_next_lock_or_renewal(
     }
 }
 
-/// Simulates a permanent deadlock of all threads of the runtime.
+/// All threads of the runtime are blocked for good. One guard is checked after two minutes, and
+/// the other lock only through its `Lease`.
 #[tokio::test(start_paused = true)]
-async fn the_lock_of_a_blocked_runtime_expires_after_about_ten_minutes() {
+async fn a_lock_of_a_blocked_runtime_expires_ten_minutes_after_the_last_check_of_its_guard() {
+    const MINUTE: Duration = Duration::from_mins(1);
     let fleet = Fleet::new();
-    let (_service, guard) = BlockableClient::start_blocked_with_lock(&fleet).await;
-    sleep(SECOND * 9 * 60).await;
-    assert!(guard.is_valid());
-    sleep(SECOND * 90).await;
-    assert!(!guard.is_valid() && !has_key(&fleet, 0));
+    let service = BlockableClient::start(&fleet, Fleet::builder(), fleet.new_sockets(0)).await;
+    let checked = service.redlock.lock(KEY).await.unwrap();
+    let other = service.redlock.lock("other").await.unwrap();
+    service.env.block_runtime();
+    sleep(MINUTE * 2).await;
+    checked.check().unwrap();
+    sleep(MINUTE * 7).await;
+    other.lease().check().unwrap();
+    sleep(MINUTE * 2).await;
+    assert!(checked.is_valid() && !other.is_valid());
+    sleep(MINUTE * 3 / 2).await;
+    assert!(!checked.is_valid() && !has_key(&fleet, 0));
 }
 
 #[tokio::test(start_paused = true)]
