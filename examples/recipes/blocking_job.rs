@@ -18,6 +18,6 @@ pub fn clean_up_regularly(
         }
         anyhow::Ok(())
     })?;
-    redlock.wait(schedule); // until another thread drains the client
+    redlock.wait(schedule); // until another thread stops the client
     Ok(())
 }

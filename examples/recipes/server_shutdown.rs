@@ -2,11 +2,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use axum::{Router, http::StatusCode, routing::get};
-use redlock_quorum::{Drained, Error, Redlock};
+use redlock_quorum::{Drained, Redlock};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{bill, send_batch}; // your work, which may take other locks
+use crate::{bill, relay_outbox}; // your work, which may take other locks
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -21,15 +21,8 @@ pub async fn serve(redlock: Redlock, socket: TcpListener, app: Router) -> anyhow
         .run_every(60 * SECOND, async move |tick, _| bill(&client, tick).await)?;
     let schedule = tokio::spawn(schedule);
 
-    let election = redlock.election("lock:outbox")?;
-    let leader = tokio::spawn(async move {
-        let leading = election.lead(async |leader| {
-            while !leader.is_draining() {
-                send_batch(leader.fencing_token()).await;
-            }
-        });
-        leading.await
-    });
+    let client = redlock.clone();
+    let leader = tokio::spawn(async move { relay_outbox(&client).await });
 
     let client = redlock.clone();
     let ready = get(async move || match client.is_draining() {
@@ -53,9 +46,5 @@ pub async fn serve(redlock: Redlock, socket: TcpListener, app: Router) -> anyhow
     let drained = redlock.drain_after(25 * SECOND, requests).await;
     schedule.await?; // logs the result of the last run
     ensure!(drained == Drained::InTime, "work was cut off: {drained:?}");
-    match leader.await? {
-        // The leader returns `Ok`. A follower stops waiting with `ShutDown`.
-        Ok(()) | Err(Error::ShutDown) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    leader.await?
 }

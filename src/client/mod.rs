@@ -3,11 +3,11 @@
 // The API reference shows the sections in this order.
 mod connect;
 mod locks;
+mod shutdown;
 mod status;
 
 mod missed_shorten;
 mod operator;
-mod shutdown;
 mod token_lock;
 
 use std::fmt;

@@ -8,8 +8,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::routing::get;
+use redlock_quorum::Redlock;
 use redlock_quorum::testing::{InProcessCluster, LocalCluster};
-use redlock_quorum::{FencingToken, Redlock};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -40,11 +40,6 @@ pub(crate) async fn bill(redlock: &Redlock, _tick: SystemTime) -> anyhow::Result
     }
     let billed = redlock.lock("billed").await?;
     Ok(billed.leave(GRACE_PERIOD).await?)
-}
-
-/// The leader's work in the server recipe.
-pub(crate) async fn send_batch(_term: FencingToken) {
-    sleep(SECOND).await;
 }
 
 /// The server recipe, running in a task.

@@ -42,6 +42,26 @@ async fn a_worker_takes_no_further_batch_beside_a_request_that_never_ends() {
     assert_eq!(drained, Drained::TimedOut { abandoned });
 }
 
+/// The signal comes while the worker waits. It gets the lock too late for a whole batch of 10 s.
+#[tokio::test(start_paused = true)]
+async fn a_worker_begins_no_batch_with_a_lock_that_it_gets_after_the_signal() {
+    let cluster = InProcessCluster::new();
+    let held = cluster.connect().await.lock("lock:batch").await.unwrap();
+    let redlock = cluster.connect().await;
+    let request = async {
+        sleep(SECOND * 17).await;
+        drop(held);
+        sleep(SECOND * 3).await;
+    };
+    let stop = async {
+        sleep(SECOND).await;
+        redlock.drain_after(SECOND * 25, request).await
+    };
+    let (worked, drained) = tokio::join!(work(&redlock), stop);
+    assert_eq!(drained, Drained::InTime);
+    worked.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_worker_retries_after_each_report_of_a_loss_but_not_after_a_mistake() {
     let cluster = InProcessCluster::new();
