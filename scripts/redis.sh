@@ -12,7 +12,7 @@ directory=$(mktemp -d)
 "$server" --bind 127.0.0.1 --port "$port" --dir "$directory" --unixsocket "$directory/socket" --save '' \
     --logfile "$directory/log" &
 pid=$!
-trap 'kill $pid 2>/dev/null && wait $pid; rm -rf "$directory"' EXIT
+trap 'kill $pid 2>/dev/null && wait $pid || true; rm -rf "$directory"' EXIT
 trap 'exit 130' HUP INT TERM
 
 # Through the socket, because the port may belong to another server, which may have lost locks.
