@@ -113,6 +113,12 @@ pub fn required_ttls(settings: &Settings) -> Option<RangeInclusive<Duration>> {
     settings.values.required_ttls()
 }
 
+/// Returns the keys outside the `[redlock]` table that get a warning, and are no missed requirement.
+#[cfg(feature = "config")]
+pub fn doubtful_keys(settings: &Settings) -> impl Iterator<Item = &SettingsError> {
+    settings.doubtful_keys()
+}
+
 /// Discards the requirements. `redlock chaos` uses other times on purpose.
 #[cfg(feature = "config")]
 pub fn without_requirements(builder: RedlockBuilder) -> RedlockBuilder {

@@ -37,6 +37,9 @@ impl Settings {
     /// [`tolerated_failures`](crate::RedlockBuilder::tolerated_failures). A client connects
     /// regardless, so call this method in a test.
     ///
+    /// A `max_takeover` or `tolerated_outage` outside the `[redlock]` table of a service's own file
+    /// cannot be checked, and gets a [`SettingsError::Misplaced`].
+    ///
     /// # Examples
     ///
     /// ```
@@ -56,9 +59,16 @@ impl Settings {
             self.missed_failures(),
         ];
         let missed = missed.into_iter().flatten();
-        missed
-            .map(|error| self.origins.attach_origin(error))
-            .collect()
+        let missed = missed.map(|error| self.origins.attach_origin(error));
+        #[cfg(feature = "config")]
+        let missed = missed.chain(self.stray_keys.iter().filter(is_required_time).cloned());
+        missed.collect()
+    }
+
+    /// Returns the stray keys of a service's file that may be the service's own, and so fail no check.
+    #[cfg(feature = "config")]
+    pub(crate) fn doubtful_keys(&self) -> impl Iterator<Item = &SettingsError> {
+        self.stray_keys.iter().filter(|key| !is_required_time(key))
     }
 
     fn missed_takeover(&self) -> Option<SettingsError> {
@@ -96,6 +106,12 @@ impl Settings {
             advice: quorum::advice(self, required),
         })
     }
+}
+
+/// Whether a stray key is certainly a requirement. A service may have a `tolerated_failures` of its own.
+#[cfg(feature = "config")]
+fn is_required_time(key: &&SettingsError) -> bool {
+    ["max_takeover", "tolerated_outage"].contains(&key.setting())
 }
 
 /// Formats the values that a setting may have, to follow `set ttl to`.

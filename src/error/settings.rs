@@ -103,6 +103,19 @@ pub enum SettingsError {
         /// The name of the table, such as `default.redlock`, redacted.
         name: String,
     },
+    /// A key of a service's own file has the name of a setting, but is outside the `[redlock]` table.
+    /// This is an error for `nodes` if there are no other nodes, and in
+    /// [`Settings::missed_requirements`](crate::Settings::missed_requirements). Any other such key
+    /// gets a [warning](crate::Settings::warnings).
+    #[error("{name} is outside the top-level [redlock] table, so locks ignore it. {advice}")]
+    Misplaced {
+        /// Name of the setting.
+        setting: &'static str,
+        /// The key with the names of its tables, such as `database.max_takeover`, redacted.
+        name: String,
+        /// What to do about the key.
+        advice: String,
+    },
     /// Two mutually exclusive settings were given in one source.
     #[error("{setting}: given together with {other}; must be one of them")]
     Conflict {
@@ -221,6 +234,7 @@ impl SettingsError {
             Self::OutOfRange { setting, .. }
             | Self::Malformed { setting, .. }
             | Self::MissedRequirement { setting, .. }
+            | Self::Misplaced { setting, .. }
             | Self::Conflict { setting, .. }
             | Self::File { setting, .. }
             | Self::FeatureMissing { setting, .. }
