@@ -84,9 +84,11 @@ impl Settings {
 
     fn missed_outage(&self) -> Option<SettingsError> {
         let required = self.values.requirements.tolerated_outage?;
-        let figure = match self.values.survivable_outage(self.ttl()) {
-            Duration::ZERO => "even a short outage can end a lock".to_owned(),
-            outage => format!("a holder survives an outage of only {outage:?}"),
+        let outage = self.values.survivable_outage(self.ttl());
+        let figure = match self.values.too_short_max_hold() {
+            Some(max_hold) => format!("max_hold ends a lock after {max_hold:?}"),
+            None if outage.is_zero() => "even a short outage can end a lock".to_owned(),
+            None => format!("a holder survives an outage of only {outage:?}"),
         };
         (!self.values.meets_outage(self.ttl())).then(|| SettingsError::MissedRequirement {
             setting: "tolerated_outage",

@@ -32,6 +32,7 @@ fn is_accepted(builder: RedlockBuilder) -> bool {
         let takeover = settings.outage_after_crash(settings.ttl());
         required.max_takeover.is_none_or(|limit| takeover <= limit)
             && required.tolerated_outage <= Some(survivable_outage(&settings))
+            && required.tolerated_outage <= settings.max_hold().or(Some(Duration::MAX))
             && required.tolerated_failures <= Some(settings.tolerated_failures())
     })
 }
@@ -42,6 +43,8 @@ fn a_missed_requirement_is_a_warning_with_its_figure_and_the_values_that_meet_it
     let table = [
         ("max_takeover=10100ms tolerated_outage=3500ms tolerated_failures=1", ""),
         ("keep_alive=false tolerated_outage=0s", ""),
+        ("max_hold=3s tolerated_outage=3s", ""),
+        ("max_hold=1s tolerated_outage=3s", "because max_hold ends a lock after 1s; set max_hold to at least 3s, ttl to between"),
         (
             "max_takeover=8s tolerated_outage=2s",
             "max_takeover: 8s is not met, because a crashed holder blocks other clients for up to 10.1s; \
@@ -131,6 +134,7 @@ prop_compose! {
         floor in prop_oneof![Just(2), 0..1_000_u64],
         validity_percent in option::weighted(0.3, 0..55_u64),
         keep_alive in prop::bool::weighted(0.9),
+        max_hold in option::weighted(0.2, 10..10_000_u64),
     ) -> RedlockBuilder {
         let mut builder = with(Redlock::builder(), "nodes=abc")
             .ttl(MS(ttl))
@@ -141,6 +145,7 @@ prop_compose! {
             .clock_drift_floor(MS(floor))
             .keep_alive(keep_alive);
         builder.values.min_validity = validity_percent.map(|percent| MS(ttl * percent / 100));
+        builder.values.hold_options.max_hold = max_hold.map(MS);
         builder.values.requirements.max_takeover = max_takeover.map(MS);
         builder.values.requirements.tolerated_outage = tolerated_outage.map(MS);
         builder

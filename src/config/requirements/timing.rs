@@ -29,6 +29,14 @@ impl PlainSettings {
     pub(super) fn meets_outage(&self, ttl: Duration) -> bool {
         let required = self.requirements.tolerated_outage;
         required.is_none_or(|required| required <= self.survivable_outage(ttl))
+            && self.too_short_max_hold().is_none()
+    }
+
+    /// Returns `max_hold` if it ends every lock within `tolerated_outage`.
+    pub(super) fn too_short_max_hold(&self) -> Option<Duration> {
+        let required = self.requirements.tolerated_outage?;
+        let max_hold = self.hold_options.max_hold;
+        max_hold.filter(|max_hold| *max_hold < required)
     }
 
     /// Returns the valid TTLs that meet both requirements, if `max_ttl` allows them.
@@ -109,6 +117,9 @@ impl PlainSettings {
 pub(super) fn advice(given: &PlainSettings, max_ttl: Duration) -> String {
     let mut values = *given;
     values.hold_options.keep_alive |= given.requirements.tolerated_outage > Some(Duration::ZERO);
+    if given.too_short_max_hold().is_some() {
+        values.hold_options.max_hold = given.requirements.tolerated_outage;
+    }
     if let Some(instruction) = instruction(given, &values, max_ttl) {
         return instruction;
     }
@@ -171,11 +182,13 @@ fn instruction(given: &PlainSettings, other: &PlainSettings, max_ttl: Duration) 
 }
 
 /// Formats the settings that the advice can change, to follow `set`.
-fn variable_values(values: &PlainSettings) -> [String; 7] {
+fn variable_values(values: &PlainSettings) -> [String; 8] {
+    let max_hold = values.hold_options.max_hold.unwrap_or_default();
     let min_validity = values.min_validity.unwrap_or_default();
     let max_takeover = values.requirements.max_takeover.unwrap_or_default();
     [
         format!("keep_alive to {}", values.hold_options.keep_alive),
+        format!("max_hold to at least {max_hold:?}"),
         format!("node_timeout to {:?}", values.node_timeout),
         format!("connect_timeout to {:?}", values.connect_timeout),
         format!("clock_drift_factor to {}", values.drift.factor),
