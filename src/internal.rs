@@ -103,6 +103,11 @@ pub fn replies_before_fsync(facts: &NodeFacts) -> bool {
     facts.replies_before_fsync
 }
 
+/// Formats the quorum as `2 of 3 nodes`, followed by that of `next_nodes` if there are any.
+pub fn format_quorum(settings: &Settings) -> String {
+    settings.quorum.to_string()
+}
+
 /// The longest pause or network outage after which a lease of `ttl` is renewed in time.
 pub fn survivable_outage(settings: &Settings) -> Duration {
     settings.values.survivable_outage(settings.ttl())
