@@ -2,12 +2,12 @@
 //! of the stable API.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 #[cfg(feature = "config")]
 use crate::RedlockBuilder;
 use crate::protocol::SetStatus;
+use crate::types::Ttl;
 use crate::{
     Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, ReleaseError, Released,
     Settings, SettingsError, TokenLock,
@@ -17,7 +17,9 @@ use crate::{
 pub use crate::config::{REQUIREMENTS, parse_duration_text};
 pub use crate::config::{redact_rejected, redact_secret_path, shortest_duration};
 pub use crate::monitoring::search::FoundNames;
-pub use crate::protocol::{ChangeHistory, Membership, RecordedLists, VoterSet, membership_of};
+pub use crate::protocol::{
+    ChangeHistory, HolderTimings, Membership, RecordedLists, VoterSet, membership_of,
+};
 
 /// Like [`Redlock::survey`], for the node with this index, if there is one.
 pub async fn survey_node(redlock: &Redlock, index: usize) -> Option<NodeSurvey> {
@@ -113,9 +115,29 @@ pub fn survivable_outage(settings: &Settings) -> Duration {
     settings.values.survivable_outage(settings.ttl())
 }
 
-/// The TTLs that meet the requirements with the other settings, whatever `max_ttl` is.
-pub fn required_ttls(settings: &Settings) -> Option<RangeInclusive<Duration>> {
-    settings.values.required_ttls()
+/// Returns the TTL, the drift and the timeouts.
+pub fn timings_of(settings: &Settings) -> HolderTimings {
+    settings.values.timings(settings.ttl())
+}
+
+/// Returns `settings` with other timings, to compute their figures. The result is not validated.
+pub fn with_timings(settings: &Settings, timings: HolderTimings) -> Settings {
+    let mut changed = settings.clone();
+    changed.values = settings.values.with_timings(timings);
+    changed.ttl = Ttl::from_duration(timings.ttl);
+    changed.max_ttl = settings.max_ttl.max(changed.ttl);
+    changed
+}
+
+/// Returns the valid timings nearest to `preferred` that meet the requirements of `settings`, and that
+/// the caller `accepts`, whatever `max_ttl` is. No timeout is shortened below that of `least`.
+pub fn fit_timings(
+    settings: &Settings,
+    preferred: HolderTimings,
+    least: HolderTimings,
+    accepts: impl Fn(HolderTimings) -> bool,
+) -> Option<HolderTimings> {
+    settings.values.fit_timings(preferred, least, accepts)
 }
 
 /// Returns the keys outside the `[redlock]` table that get a warning, and are no missed requirement.

@@ -1,5 +1,5 @@
 //! The search for a TTL, timeouts and a drift that meet `max_takeover` and `tolerated_outage`, and
-//! the advice that names them.
+//! the advice that names them. `redlock tune` fits its proposals with the same search.
 //!
 //! The search bisects the functions that compute the two figures, so that no formula is written a
 //! second time. Both figures grow with the TTL, and neither gets worse with a shorter timeout or a
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::format_range;
 use crate::config::settings::{PlainSettings, checked_lease_terms};
-use crate::protocol::{ANNOUNCED_TTL_MAX, LONGEST_LEASE};
+use crate::protocol::{ANNOUNCED_TTL_MAX, HolderTimings, LONGEST_LEASE};
 use crate::types::Ttl;
 
 /// The resolution of a TTL.
@@ -40,7 +40,7 @@ impl PlainSettings {
     }
 
     /// Returns the valid TTLs that meet both requirements, if `max_ttl` allows them.
-    pub(crate) fn required_ttls(&self) -> Option<RangeInclusive<Duration>> {
+    fn required_ttls(&self) -> Option<RangeInclusive<Duration>> {
         let all = Ttl::MIN..=LONGEST_LEASE;
         let too_long = shortest_duration(&all, |ttl| !self.meets_takeover(ttl));
         let longest = too_long.map_or(LONGEST_LEASE, |ttl| ttl.saturating_sub(MILLISECOND));
@@ -56,28 +56,44 @@ impl PlainSettings {
         })
     }
 
-    fn has_required_ttl(&self) -> bool {
-        self.required_ttls().is_some()
-    }
-
-    fn with_timeouts_up_to(mut self, node_timeout: Duration) -> Self {
-        let connect_timeout = node_timeout * NODE_TIMEOUTS_IN_CONNECT_TIMEOUT;
-        self.node_timeout = self.node_timeout.min(node_timeout);
-        self.connect_timeout = self.connect_timeout.min(connect_timeout);
-        self
+    /// Returns the timings nearest to `preferred` that meet the requirements, and that the caller
+    /// `accepts`. The TTL moves first. If that is not enough, the timeouts are shortened, at most to
+    /// those of `least`. Shorter timeouts must not make accepted timings unacceptable.
+    pub(crate) fn fit_timings(
+        &self,
+        preferred: HolderTimings,
+        least: HolderTimings,
+        accepts: impl Fn(HolderTimings) -> bool,
+    ) -> Option<HolderTimings> {
+        let with_limit = |limit: Duration| {
+            let node_timeout = least.node_timeout.max(limit);
+            let connect_timeout = least
+                .connect_timeout
+                .max(limit * NODE_TIMEOUTS_IN_CONNECT_TIMEOUT);
+            let mut timings = preferred;
+            timings.node_timeout = preferred.node_timeout.min(node_timeout);
+            timings.connect_timeout = preferred.connect_timeout.min(connect_timeout);
+            let ttls = self.with_timings(timings).required_ttls()?;
+            timings.ttl = preferred.ttl.clamp(*ttls.start(), *ttls.end());
+            accepts(timings).then_some(timings)
+        };
+        let limits = Duration::ZERO..=LONGEST_LEASE;
+        match shortest_duration(&limits, |limit| with_limit(limit).is_none()) {
+            None => with_limit(LONGEST_LEASE),
+            Some(too_long) => with_limit(too_long.checked_sub(MILLISECOND)?),
+        }
     }
 
     /// Shortens the timeouts until a TTL meets the requirements, if it ever does.
     fn with_fitting_timeouts(self) -> Option<Self> {
-        let limits = NODE_TIMEOUT_MIN..=LONGEST_LEASE;
-        let too_long = shortest_duration(&limits, |limit| {
-            !self.with_timeouts_up_to(limit).has_required_ttl()
-        });
-        match too_long {
-            None => Some(self),
-            Some(NODE_TIMEOUT_MIN) => None,
-            Some(limit) => Some(self.with_timeouts_up_to(limit.saturating_sub(MILLISECOND))),
-        }
+        let preferred = self.timings(Ttl::MIN);
+        let least = HolderTimings {
+            node_timeout: NODE_TIMEOUT_MIN,
+            connect_timeout: NODE_TIMEOUT_MIN * NODE_TIMEOUTS_IN_CONNECT_TIMEOUT,
+            ..preferred
+        };
+        let fitted = self.fit_timings(preferred, least, |_| true)?;
+        Some(self.with_timings(fitted))
     }
 
     /// Lowers a raised drift to the default. A smaller drift is never advised, because it is unsafe.
@@ -97,7 +113,7 @@ impl PlainSettings {
             },
             ..self
         };
-        if !without_outage.has_required_ttl() {
+        if without_outage.required_ttls().is_none() {
             let usual = self.requirements.max_takeover.map(|takeover| takeover / 4);
             self.min_validity = self.min_validity.min(usual);
         }
@@ -148,7 +164,7 @@ fn condition(given: &PlainSettings, other: &PlainSettings) -> String {
         (
             (given.node_timeout, given.connect_timeout)
                 != (other.node_timeout, other.connect_timeout),
-            "the nodes are fast enough (`redlock tune` checks that)",
+            "the nodes are fast enough (see docs/configuration.md, \"Choose the timeouts\")",
         ),
         (
             given.drift != other.drift,

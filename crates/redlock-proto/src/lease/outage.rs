@@ -19,9 +19,10 @@ const FIRST_RETRANSMISSION: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(100);
 
 /// The settings that decide whether a lease is renewed in time after an outage.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HolderTimings {
-    pub ttl: Ttl,
+    /// Counts in whole milliseconds.
+    pub ttl: Duration,
     pub drift: Drift,
     pub node_timeout: Duration,
     pub connect_timeout: Duration,
@@ -35,7 +36,7 @@ impl HolderTimings {
     /// It ends just after a connection request was lost. The attempt then times out, unless TCP
     /// repeats the request first.
     pub fn survivable_outage(self) -> Duration {
-        let ttl = self.ttl;
+        let ttl = Ttl::from_duration(self.ttl);
         let at_renewal = self.drift.validity(ttl).saturating_sub(renewal_period(ttl));
         let renewing = self.node_timeout * NODE_TIMEOUTS_TO_RENEW + RETRY_INTERVAL_MAX;
         let until_connected = at_renewal.saturating_sub(renewing);
@@ -78,7 +79,7 @@ mod tests {
         ] {
             let floor = Duration::from_millis(2);
             let timings = HolderTimings {
-                ttl: Ttl::from_millis(ttl),
+                ttl: Duration::from_millis(ttl),
                 drift: Drift { factor, floor },
                 node_timeout: Duration::from_millis(node_timeout),
                 connect_timeout: Duration::from_millis(connect_timeout),

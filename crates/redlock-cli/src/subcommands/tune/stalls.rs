@@ -4,23 +4,22 @@ use std::time::Duration;
 
 use redlock_console::output::{setting, short};
 use redlock_quorum::Settings;
-use redlock_quorum::internal::shortest_duration;
+use redlock_quorum::internal::{HolderTimings, shortest_duration};
 
 use super::delays::{Delays, OUTAGE_MAX, length, time_without_quorum};
 use super::requirements;
 use super::rules::{self, STALL_MAX};
-use super::timings::Timings;
 
 /// The delays of all nodes, and the range within which they may raise `node_timeout`.
 pub(super) struct Stalls<'a> {
     nodes: &'a [Delays],
-    timings: Timings,
+    timings: HolderTimings,
     most: Duration,
 }
 
 impl<'a> Stalls<'a> {
     /// `timings` has the values that would be recommended without stalls.
-    pub(super) fn new(nodes: &'a [Delays], timings: Timings) -> Self {
+    pub(super) fn new(nodes: &'a [Delays], timings: HolderTimings) -> Self {
         Self {
             nodes,
             timings,
@@ -80,7 +79,7 @@ impl<'a> Stalls<'a> {
         let longest = self.longest_uncovered()?;
         if longest <= STALL_MAX {
             let advice = match self.covering(longest, settings) {
-                Ok(Timings { ttl, .. }) => format!(
+                Ok(HolderTimings { ttl, .. }) => format!(
                     "raise {} to {}, and run `redlock tune` again",
                     rules::ttl_settings_to_raise(ttl, settings.max_ttl()),
                     setting(ttl),
@@ -105,7 +104,7 @@ impl<'a> Stalls<'a> {
     /// # Errors
     ///
     /// The timings that the stall needs.
-    pub(super) fn check_coverable(&self, settings: &Settings) -> Result<(), Timings> {
+    pub(super) fn check_coverable(&self, settings: &Settings) -> Result<(), HolderTimings> {
         let stall = self.longest_uncovered().filter(|stall| *stall <= STALL_MAX);
         stall.map_or(Ok(()), |stall| self.covering(stall, settings).map(drop))
     }
@@ -116,20 +115,24 @@ impl<'a> Stalls<'a> {
     }
 
     /// Returns timings with a longer TTL that cover `stall`; as an error if they miss a requirement.
-    fn covering(&self, stall: Duration, settings: &Settings) -> Result<Timings, Timings> {
-        let usual = Timings {
+    fn covering(
+        &self,
+        stall: Duration,
+        settings: &Settings,
+    ) -> Result<HolderTimings, HolderTimings> {
+        let usual = HolderTimings {
             ttl: rules::ttl_for_stall(self.timings, stall),
             node_timeout: Duration::from_millis(stall.as_micros().div_ceil(1_000) as u64),
             ..self.timings
         };
         let shortest = shortest_duration(&(self.timings.ttl..=usual.ttl), |ttl| {
-            rules::survives_outages(Timings { ttl, ..usual })
+            rules::survives_outages(HolderTimings { ttl, ..usual })
         });
         let ttl = shortest.unwrap_or(usual.ttl);
         let fitted = requirements::with_required_ttl(settings, usual);
         fitted
             .filter(|fitted| fitted.ttl >= ttl)
-            .ok_or(Timings { ttl, ..usual })
+            .ok_or(HolderTimings { ttl, ..usual })
     }
 
     fn advise_repair(&self, is_faulty: impl Fn(&Delays) -> bool) -> String {

@@ -6,16 +6,16 @@ use std::time::Duration;
 use redlock_console::output::setting;
 use redlock_console::settings::value_of;
 use redlock_quorum::Settings;
+use redlock_quorum::internal::{HolderTimings, timings_of};
 
 use super::requirements;
 use super::rules::{self, Verdict};
-use super::timings::Timings;
 
 /// Returns a warning for each setting that would be wrong even with perfect clocks and no latency.
 pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     let ttl = settings.ttl();
-    let timings = Timings::of(settings);
+    let timings = timings_of(settings);
     if let Verdict::Unsafe(proposal) = rules::judge_ttl(timings, Duration::ZERO) {
         let raise = longer_ttl(settings, proposal).map_or_default(|ttl| {
             let names = rules::ttl_settings_to_raise(ttl, settings.max_ttl());
@@ -37,7 +37,7 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
              correcting, so two clients can hold the same lock; use {proposal}"
         ));
     }
-    let floor = timings.drift_floor;
+    let floor = timings.drift.floor;
     if let Verdict::Unsafe(proposal) = rules::judge_clock_drift_floor(floor, ttl) {
         warnings.push(format!(
             "clock_drift_floor: {} does not cover the millisecond resolution of Redis, so two \
@@ -52,9 +52,9 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
 
 /// Returns the TTL nearest to `proposal` that meets the requirements, unless that is too short as well.
 fn longer_ttl(settings: &Settings, proposal: Duration) -> Option<Duration> {
-    let timings = Timings {
+    let timings = HolderTimings {
         ttl: proposal,
-        ..Timings::of(settings)
+        ..timings_of(settings)
     };
     let fitted = requirements::with_required_ttl(settings, timings)?;
     (fitted.ttl >= proposal || rules::survives_outages(fitted)).then_some(fitted.ttl)
