@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-#[cfg(feature = "config")]
-use crate::RedlockBuilder;
+use crate::config::Secrets;
 use crate::protocol::SetStatus;
 use crate::types::Ttl;
 use crate::{
-    Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, ReleaseError, Released,
-    Settings, SettingsError, TokenLock,
+    Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, RedlockBuilder,
+    ReleaseError, Released, Settings, SettingsError, TokenLock,
 };
 
 #[cfg(feature = "config")]
 pub use crate::config::{REQUIREMENTS, parse_duration_text};
-pub use crate::config::{redact_rejected, redact_secret_path, shortest_duration};
+pub use crate::config::{
+    is_about_a_secret, redact_rejected, redact_secret_path, shortest_duration,
+};
 pub use crate::monitoring::search::FoundNames;
 pub use crate::protocol::{
     ChangeHistory, HolderTimings, Membership, RecordedLists, VoterSet, membership_of,
@@ -144,6 +145,19 @@ pub fn fit_timings(
 #[cfg(feature = "config")]
 pub fn doubtful_keys(settings: &Settings) -> impl Iterator<Item = &SettingsError> {
     settings.doubtful_keys()
+}
+
+/// Returns a builder that neither reads nor requires passwords and TLS files. Its settings cannot
+/// connect to a node that needs them.
+pub fn builder_without_secrets() -> RedlockBuilder {
+    let mut builder = RedlockBuilder::new();
+    builder.secrets = Secrets::Skipped(BTreeSet::new());
+    builder
+}
+
+/// Returns the names of the settings whose secrets [`builder_without_secrets`] has skipped.
+pub fn unchecked_secrets(settings: &Settings) -> Vec<&'static str> {
+    settings.secrets.skipped()
 }
 
 /// Discards the requirements. `redlock chaos` uses other times on purpose.

@@ -10,6 +10,7 @@ use super::nodes::common_setting_name;
 use super::redact::redact_rejected;
 #[cfg(feature = "config")]
 use super::secret_files::ReloadableFile;
+use super::secrets::{Secrets, WITH_A_PASSWORD};
 use crate::error::SettingsError;
 use crate::types::{Login, Secret};
 
@@ -21,6 +22,24 @@ const DEFAULT_USER: &str = "default";
 pub(crate) struct Credentials {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<Password>,
+}
+
+/// The names of the two settings that make up a login.
+#[derive(Clone, Copy)]
+pub(super) struct LoginSettings {
+    user: &'static str,
+    password: &'static str,
+}
+
+impl LoginSettings {
+    pub(super) const OF_NODE: Self = Self {
+        user: "nodes.username",
+        password: "nodes.password",
+    };
+    pub(super) const OF_SENTINELS: Self = Self {
+        user: "nodes.sentinel_username",
+        password: "nodes.sentinel_password",
+    };
 }
 
 /// The source of a password.
@@ -56,7 +75,7 @@ impl Credentials {
     }
 
     /// Like [`with_fallback`](Self::with_fallback), falling back to the credentials for all nodes.
-    /// `user` is the name of the per-node user setting, for the error message.
+    /// `names` has the per-node settings for the user and the password, for messages.
     ///
     /// # Errors
     ///
@@ -64,7 +83,8 @@ impl Credentials {
     pub(super) fn resolve_with_common(
         &self,
         common: &Self,
-        user: &'static str,
+        names: LoginSettings,
+        secrets: &mut Secrets,
     ) -> Result<Self, SettingsError> {
         let all = self.with_fallback(common);
         if let Self {
@@ -75,14 +95,17 @@ impl Credentials {
             if name == DEFAULT_USER {
                 return Ok(Self::default());
             }
+            if let password @ Some(_) = secrets.skip_password(names.password) {
+                return Ok(Self { password, ..all });
+            }
             return Err(SettingsError::Malformed {
                 setting: if self.username.is_some() {
-                    user
+                    names.user
                 } else {
-                    common_setting_name(user)
+                    common_setting_name(names.user)
                 },
                 value: redact_rejected(name),
-                expected: "given together with a password",
+                expected: WITH_A_PASSWORD,
             });
         }
         Ok(all)

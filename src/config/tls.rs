@@ -15,6 +15,7 @@ use super::Location;
 use super::nodes::{TlsOptions, common_setting_name};
 use super::redact::Rejected;
 use super::secret_files::ReloadableFile;
+use super::secrets::{SKIPPED, Secrets};
 use super::setting_path::SettingPath;
 use crate::error::SettingsError;
 use crate::types::sync::Mutex;
@@ -64,6 +65,7 @@ impl TlsClientCache {
         location: &Location,
         own: &TlsOptions,
         common: &TlsOptions,
+        secrets: &mut Secrets,
     ) -> Result<TlsClient, SettingsError> {
         let server_name = match own_or_common(
             "nodes.tls_server_name",
@@ -79,7 +81,7 @@ impl TlsClientCache {
                 .map(|()| None)?,
         };
         Ok(TlsClient {
-            files: self.shared_files(own, common)?,
+            files: self.shared_files(own, common, secrets)?,
             server_name,
         })
     }
@@ -88,6 +90,7 @@ impl TlsClientCache {
         &mut self,
         own: &TlsOptions,
         common: &TlsOptions,
+        secrets: &mut Secrets,
     ) -> Result<Arc<TlsFiles>, SettingsError> {
         let skips_verification = skips_verification(own, common)?;
         let ca = own_or_common("nodes.tls_ca_file", &own.ca_file, &common.ca_file);
@@ -116,6 +119,11 @@ impl TlsClientCache {
             }
             [_, None, None] | [_, Some(_), Some(_)] => {}
         }
+        if let Secrets::Skipped(settings) = secrets {
+            let given = files.into_iter().flatten();
+            settings.extend(given.map(|(setting, _)| common_setting_name(setting)));
+            return Ok(Arc::new(TlsFiles::skipped(skips_verification)));
+        }
         let system = if files[0].is_none() && !skips_verification {
             let system = &mut self.system;
             let roots = system.get_or_insert_with(|| load_system_roots().map(Arc::new));
@@ -135,6 +143,7 @@ impl TlsClientCache {
             files: opened,
             system_roots: system,
             skips_verification,
+            is_skipped: false,
             cached_config: Mutex::default(),
         };
         files.load_config()?;
@@ -151,6 +160,8 @@ pub(crate) struct TlsFiles {
     /// The CAs that the system trusts, if no CA file is set.
     system_roots: Option<Arc<RootCertStore>>,
     skips_verification: bool,
+    /// Whether the files and the system's CAs were left unread, so that there is no configuration.
+    is_skipped: bool,
     cached_config: Mutex<Option<(FileContents, Arc<ClientConfig>)>>,
 }
 
@@ -158,6 +169,16 @@ pub(crate) struct TlsFiles {
 type FileContents = [Option<Vec<u8>>; 3];
 
 impl TlsFiles {
+    fn skipped(skips_verification: bool) -> Self {
+        Self {
+            files: [None, None, None],
+            system_roots: None,
+            skips_verification,
+            is_skipped: true,
+            cached_config: Mutex::default(),
+        }
+    }
+
     /// Whether the server's certificate is verified.
     pub(crate) fn verifies_server(&self) -> bool {
         !self.skips_verification
@@ -177,6 +198,13 @@ impl TlsFiles {
     /// [`SettingsError::File`] when a file cannot be read or has the wrong content, and
     /// [`SettingsError::NoCryptoProvider`].
     pub(crate) fn load_config(&self) -> Result<Arc<ClientConfig>, SettingsError> {
+        if self.is_skipped {
+            return Err(SettingsError::File {
+                setting: "tls_ca_file",
+                path: "the certificates".to_owned(),
+                problem: SKIPPED.to_owned(),
+            });
+        }
         let mut contents = FileContents::default();
         for (content, file) in contents.iter_mut().zip(&self.files) {
             *content = file.as_ref().map(ReloadableFile::read).transpose()?;

@@ -36,7 +36,11 @@ fn a_certificate_of_version_1_is_not_blamed_on_its_key() {
         key_file: key.map(SettingPath::new),
         ..TlsOptions::default()
     };
-    let refused = TlsClientCache::default().shared_files(&options, &TlsOptions::default());
+    let refused = TlsClientCache::default().shared_files(
+        &options,
+        &TlsOptions::default(),
+        &mut Secrets::Read,
+    );
     let Err(SettingsError::File {
         setting, problem, ..
     }) = refused.map(drop)
