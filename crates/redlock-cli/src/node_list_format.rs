@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use redlock_console::output::{Table, Tone, known, plain, short};
+use redlock_console::output::{Medium, Table, Tone, known, plain, short};
 use redlock_quorum::internal::{Membership, membership_of};
 use redlock_quorum::{ChangeProgress, ListInUse, NodeFailure, NodeResult, NodeStatus};
 
@@ -12,9 +12,36 @@ const UNKNOWN_NODE: &str = "a node that is not in your list, id";
 
 /// Builds a table with one row for each node list in each node's record.
 pub(crate) fn node_list_table(nodes: &[NodeStatus]) -> Table {
+    table_of_lists(nodes, |_| true)
+}
+
+/// Renders [`node_list_table`]. On a terminal, one line stands for the other lists that are not in use,
+/// of which each restart of an empty node leaves one more.
+pub(crate) fn format_relevant_lists(nodes: &[NodeStatus], medium: Medium) -> String {
+    let is_shown = |list: &ListInUse| medium == Medium::Pipe || !is_unused_other_list(list);
+    let table = table_of_lists(nodes, is_shown).render(medium);
+    let all = nodes.iter().flat_map(NodeStatus::lists);
+    let hidden = Vec::from_iter(all.filter(|list| !is_shown(list)));
+    let Some(seen) = hidden.iter().map(|list| list.since_announced).min() else {
+        return table;
+    };
+    let seen = format_time_ago(seen);
+    let summary = match BTreeSet::from_iter(hidden.into_iter().map(membership_of)).len() {
+        1 => format!("1 other list, last seen {seen}; --json has it"),
+        count => format!("{count} other lists, last seen {seen}; --json has them"),
+    };
+    table + &medium.paragraph("not in use", Tone::Faint, &summary) + "\n"
+}
+
+fn is_unused_other_list(list: &ListInUse) -> bool {
+    list.progress.is_none() && !list.may_hold_locks && !list.is_ours
+}
+
+fn table_of_lists(nodes: &[NodeStatus], is_shown: impl Fn(&ListInUse) -> bool) -> Table {
     let mut table = Table::new(&["NODE", "LIST", "SINCE", "SEEN", "STATE"]);
     for node in nodes {
-        for list in node.lists() {
+        let shown = Vec::from_iter(node.lists().iter().filter(|list| is_shown(list)));
+        for list in &shown {
             let (state, tone) = list_state_label(list);
             table.row(vec![
                 plain(&node.name()),
@@ -24,10 +51,12 @@ pub(crate) fn node_list_table(nodes: &[NodeStatus]) -> Table {
                 (state.to_owned(), tone),
             ]);
         }
-        if node.lists().is_empty() {
-            let why = node
-                .failure()
-                .map_or_else(|| "no list yet".to_owned(), ToString::to_string);
+        if shown.is_empty() {
+            let why = match (node.failure(), node.lists()) {
+                (Some(failure), _) => failure.to_string(),
+                (None, []) => "no list yet".to_owned(),
+                (None, [_, ..]) => "no list in use".to_owned(),
+            };
             let [since, seen, state] = [(); 3].map(|()| known(None));
             let why = (why, Tone::Faint);
             table.row(vec![plain(&node.name()), why, since, seen, state]);

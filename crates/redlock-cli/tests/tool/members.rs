@@ -81,6 +81,23 @@ fn members_reports_each_stage_of_a_node_list_change() {
     forget.tells(78, "…has retired this node list…");
 }
 
+#[test]
+fn other_lists_that_are_not_in_use_are_summed_up_only_on_a_terminal() {
+    let scene = Scene::new(3);
+    job(&scene, "--set=max_ttl=4s --set=ttl=4s --set=quorum=3");
+    let rows = || {
+        scene
+            .run("members")
+            .stdout
+            .matches("\tnot in use\n")
+            .count()
+    };
+    eventually("the list is out of use", || rows() == 3);
+    let shown = scene.type_at("members", "", 0);
+    assert_eq!(shown.matches("not in use").count(), 1, "{shown}");
+    assert!(shown.contains(": 1 other list, last seen"), "{shown}");
+}
+
 /// The order of events: the list grows from one node to three, all clients stop, and the operator
 /// goes back to the first node alone. The node refuses that list for good, so the advice must
 /// name the procedure that ends the refusal.
