@@ -13,7 +13,9 @@ use crate::{
 };
 
 #[cfg(feature = "config")]
-pub use crate::config::{REQUIREMENTS, parse_duration_text};
+pub use crate::config::{
+    REQUIREMENTS, describe_syntax_error, parse_duration_text, parse_whole_number,
+};
 pub use crate::config::{
     is_about_a_secret, redact_rejected, redact_secret_path, shortest_duration,
 };

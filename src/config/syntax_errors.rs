@@ -6,7 +6,7 @@ const NO_BREAK_SPACE: char = '\u{a0}';
 /// the text, which may contain a password.
 ///
 /// All errors in a line with a Markdown fence or a no-break space get the same result.
-pub(super) fn describe<'a>(text: &str, error: &'a toml::de::Error) -> (usize, &'a str) {
+pub fn describe_syntax_error<'a>(text: &str, error: &'a toml::de::Error) -> (usize, &'a str) {
     let offset = error.span().map_or(0, |span| span.start);
     let (before, rest) = text.split_at_checked(offset).unwrap_or((text, ""));
     let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use redlock_quorum::internal::redact_rejected;
+use redlock_quorum::internal::{describe_syntax_error, redact_rejected};
 use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Value};
@@ -76,8 +76,8 @@ impl<'a> Source<'a> {
     /// Parses the text. The error never quotes it.
     pub(super) fn parse(&self) -> Result<Spanned<DeTable<'a>>, ScenarioError> {
         DeTable::parse(self.text).map_err(|error| {
-            let span = error.span().unwrap_or_default();
-            self.error(&span, format_args!("not TOML: {}", error.message()))
+            let (offset, problem) = describe_syntax_error(self.text, &error);
+            self.error(&(offset..offset), format_args!("not TOML: {problem}"))
         })
     }
 

@@ -151,11 +151,30 @@ fn scenario_errors_have_a_cause_and_a_location() {
         ),
         ("work = { hold = '1s', 'é' = 1 }", "t.toml:3:23: "),
         ("nodes = ", "t.toml:3:9: not TOML"),
+        ("nodes =\u{a0}3", "t.toml:3:8: not TOML: a no-break space"),
+        ("```", "t.toml:3:1: not TOML: a Markdown fence"),
+        ("nodes = 2.5", "nodes: 2.5; must be a whole number"),
     ];
     for (text, expected) in table {
         let text = format!("about = \"x\"\nduration = \"10s\"\n{text}");
         let message = error_of(&text);
         assert!(message.contains(expected), "{text}: {message}");
+    }
+}
+
+#[test]
+fn a_whole_number_may_be_written_as_in_a_settings_file() {
+    let read = |number: &str| {
+        let fault = "[[fault]]\nnemesis = 'flush'\nnodes =";
+        let text = format!(
+            "about = 'x'\nduration = '10s'\nnodes = 4\nclients = N\n{fault} N\n{fault} [N]"
+        );
+        let scenario = Scenario::of_text(&text.replace('N', number));
+        let victims = Vec::from_iter(scenario.faults.iter().map(|fault| &fault.victims));
+        format!("{} {victims:?}", scenario.clients)
+    };
+    for number in ["'3'", "3.0", "'3.0'"] {
+        assert_eq!(read(number), read("3"), "{number}");
     }
 }
 
