@@ -1,7 +1,8 @@
 //! The search for a deadlock that a timeout ends: overlong holds at the same time, each of whose
 //! holders waits for another of the locks.
 //!
-//! Separate slow jobs of one instance can look the same, so `--kept-lock` leaves a lock out.
+//! Separate slow jobs of one instance can look the same, so a lock that `--kept-lock` names makes it
+//! only a warning.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -25,12 +26,26 @@ const DEADLOCK_MIN: Duration = Duration::from_millis(1500);
 const DEADLOCK_FACTOR: u32 = 10;
 
 impl<'a> Recovery<'a> {
+    /// Searches the locks that `--kept-lock` does not name.
     pub(super) fn first_deadlock(&self) -> Option<Stall> {
-        let long = self.suspect_holds();
+        let mut long = self.suspect_holds();
+        long.retain(|hold| !self.is_declared_kept(hold));
+        self.first_cycle(&long, StallKind::Deadlock)
+    }
+
+    /// Searches all locks. Call it only if [`first_deadlock`](Self::first_deadlock) has found nothing.
+    pub(super) fn first_kept_deadlock(&self) -> Option<Stall> {
+        if self.scenario.kept_locks.is_empty() {
+            return None;
+        }
+        self.first_cycle(&self.suspect_holds(), StallKind::KeptDeadlock)
+    }
+
+    fn first_cycle(&self, long: &[&'a ObservedHold], kind: StallKind) -> Option<Stall> {
         long.iter().find_map(|latest| {
             let start = latest.from.max(self.period.start);
             let end = self.log.standstills.deadline(start, DEADLOCK_MIN);
-            let mut cycle = long.clone();
+            let mut cycle = long.to_vec();
             cycle.retain(|hold| hold.from <= start && end <= hold.until);
             // An instance's oldest permit or read lock stands for its others.
             let mut seen = BTreeSet::new();
@@ -51,20 +66,30 @@ impl<'a> Recovery<'a> {
                     self.awaited_lock(hold, &cycle, end)?.escape_debug(),
                 );
             }
-            let groups = BTreeSet::from_iter(cycle.iter().map(|hold| self.group(hold).name()));
-            let flags = Vec::from_iter(groups.iter().map(|group| kept_lock_flag(group)));
-            text += &format!(
-                " acquire locks in one order, or together with `lock_all`. If these were separate slow \
-                 jobs, keep their work below a second for this test, or pass `{}`, which leaves these \
-                 locks out of this search, but also excuses a leak of them",
-                flags.join(" "),
-            );
+            text += " acquire locks in one order, or together with `lock_all`. If these were separate \
+                     slow jobs, ";
+            if kind == StallKind::KeptDeadlock {
+                text += "ignore this warning, which `--kept-lock` keeps out of the verdict";
+            } else {
+                text += &self.excuse(&cycle);
+            }
             Some(Stall {
-                kind: StallKind::Deadlock,
+                kind,
                 period: self.clip(&(start..until)),
                 text,
             })
         })
+    }
+
+    /// Returns the advice for a correct service, as a clause.
+    fn excuse(&self, cycle: &[&ObservedHold]) -> String {
+        let groups = BTreeSet::from_iter(cycle.iter().map(|hold| self.group(hold).name()));
+        let flags = Vec::from_iter(groups.iter().map(|group| kept_lock_flag(group)));
+        format!(
+            "keep their work below a second for this test, or pass `{}`, which makes this a \
+             warning, but also excuses a leak of these locks",
+            flags.join(" "),
+        )
     }
 
     /// Returns the holds of the recovery period that are long enough for a deadlock. Only a release
@@ -72,7 +97,7 @@ impl<'a> Recovery<'a> {
     fn suspect_holds(&self) -> Vec<&'a ObservedHold> {
         let holds = self.log.service.locks.holds().iter();
         holds
-            .filter(|hold| self.judged_length(hold) >= DEADLOCK_MIN && !self.is_declared_kept(hold))
+            .filter(|hold| self.judged_length(hold) >= DEADLOCK_MIN)
             .filter(|hold| hold.is_released || self.is_cut_short(hold))
             .collect()
     }
