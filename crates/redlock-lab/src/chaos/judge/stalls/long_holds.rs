@@ -104,11 +104,6 @@ impl Recovery<'_> {
 
     /// Describes a long hold of `group`.
     fn stall_of(&self, hold: &ObservedHold, group: &Usage<'_>, kind: StallKind) -> Stall {
-        let limit = if self.is_too_long(hold) {
-            self.hold_limit()
-        } else {
-            self.warning_limit()
-        };
         let period = hold.from..hold.until.min(self.period.end);
         let holder = self.instance_name(hold.instance);
         let lock = hold.label();
@@ -133,12 +128,19 @@ impl Recovery<'_> {
         for instance in instances {
             text += &self.describe_other_locks(instance, hold.name(), &just_before(period.end));
         }
-        text += &format!(
-            ". If the service is correct, raise the scenario's `recovery` for work that can take {}, \
-             or pass `{}` for a lock that is held for good",
-            setting(limit),
-            kept_lock_flag(&group.name()),
-        );
+        text += ". If the service is correct, ";
+        text += &if self.is_too_long(hold) {
+            format!(
+                "raise the scenario's `recovery` for work that can take {}, or pass `{}` for a lock \
+                 that is held for good",
+                setting(self.hold_limit()),
+                kept_lock_flag(&group.name()),
+            )
+        } else {
+            // `--kept-lock` would end this warning too, but would hide a true leak of the lock.
+            let recovery = recovery_for(self.log.standstills.running_time(&period));
+            format!("`recovery = \"{recovery:?}\"` in the scenario ends this warning")
+        };
         Stall { kind, period, text }
     }
 
@@ -166,6 +168,12 @@ impl Recovery<'_> {
         let name = self.instance_name(instance);
         format!("; {name} also {}", phrases.join(", and "))
     }
+}
+
+/// Returns a `recovery`, in whole seconds, whose [warning limit](Recovery::warning_limit) exceeds a hold
+/// of `length` by at least half a second.
+fn recovery_for(length: Duration) -> Duration {
+    Duration::from_secs((2 * length).as_secs() + 2)
 }
 
 /// Joins names as `a, b and c`.
