@@ -23,6 +23,7 @@ Examples:
   redlock docs --kept-lock                   # search for an option
   redlock docs operations | less             # a page
   redlock docs operations restart            # a section
+  redlock docs guide shutdown                # search a page
   redlock docs docs/operations.md \"Restart\"  # as a message spells it
   redlock docs docs/nodes.md#persistence
   redlock docs service > service.toml        # a chaos scenario")]
@@ -31,7 +32,8 @@ pub(crate) struct Args {
     /// for. Without them, the pages are listed.
     #[arg(value_name = "PAGE|WORD", allow_hyphen_values = true)]
     page: Option<String>,
-    /// The heading of a section, which is printed with its subsections.
+    /// The heading of a section, which is printed with its subsections. Other words are searched for
+    /// on the page.
     #[arg(allow_hyphen_values = true)]
     section: Option<String>,
     /// Further words. A list that allowed hyphens would take every later option as a word.
@@ -72,7 +74,8 @@ fn find(reference: &str, heading: &str) -> Result<String, String> {
     let (path, rest) = reference
         .split_once(['#', ',', ' '])
         .unwrap_or((reference, ""));
-    let anchor = anchor_of(&format!("{rest} {heading}"));
+    let words = format!("{rest} {heading}");
+    let anchor = anchor_of(&words);
     // A reference that is pasted from a message can end with the punctuation of its sentence.
     let path = path.trim_end_matches(['.', ';', ':', ')']).to_lowercase();
     let query = format!("{reference} {heading}");
@@ -88,19 +91,22 @@ fn find(reference: &str, heading: &str) -> Result<String, String> {
     }
     // A link has both an anchor and a heading.
     let found = page.section(&anchor).or_else(|| page.section(rest));
-    // A command can begin with the name of a page, as `nodes wait` and `run --wait` do.
+    // With an option, as in `run --wait`, the name is that of a command.
     let found = found.map(without_markers).or_else(|| {
         if query.contains(" -") {
             search::words(&query)
         } else {
-            search::phrase(&query)
+            search::on_page(page, &words, &query)
         }
     });
     found.ok_or_else(|| {
         let name = page.name();
         let headings = page.headings();
         let headings = headings.iter().map(|heading| heading.text);
-        list(&format!("{name} has no such section; it has:"), headings)
+        list(
+            &format!("{name} has no such section, and none with these words; it has:"),
+            headings,
+        )
     })
 }
 
