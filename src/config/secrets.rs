@@ -73,7 +73,8 @@ pub fn is_about_a_secret(error: &SettingsError) -> bool {
     }
 }
 
-#[cfg(all(test, feature = "config", feature = "tls"))]
+#[cfg(test)]
+#[cfg(all(feature = "config", feature = "tls"))]
 mod tests {
     use super::*;
     use crate::config::Transport;
