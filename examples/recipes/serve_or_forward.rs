@@ -7,12 +7,12 @@ pub async fn handle(election: &Election, campaign: &Campaign, own_address: &str)
     if let Role::Leader(leader) = campaign.role() {
         return serve(leader.term()).await;
     }
-    match election.leader().await {
-        LeaderState::Leads(leader) if leader.value() != own_address => {
-            forward(leader.value()).await
-        }
-        _ => 503,
+    if let LeaderState::Leads(leader) = election.leader().await
+        && leader.value() != own_address
+    {
+        return forward(leader.value()).await;
     }
+    503
 }
 
 async fn serve(_term: FencingToken) -> u16 {
