@@ -9,7 +9,7 @@ use crate::protocol::SetStatus;
 use crate::types::Ttl;
 use crate::{
     Inspection, NodeFacts, NodeResult, NodeStatus, NodeSurvey, Redlock, RedlockBuilder,
-    ReleaseError, Released, Settings, SettingsError, TokenLock,
+    ReleaseError, Released, Settings, SettingsError, TokenLock, Votes,
 };
 
 #[cfg(feature = "config")]
@@ -35,6 +35,11 @@ pub async fn survey_node(redlock: &Redlock, index: usize) -> Option<NodeSurvey> 
 pub async fn inspect_removable_readers(redlock: &Redlock, seen: Inspection) -> Inspection {
     let nodes = &redlock.coordinator.nodes;
     nodes.inspect_removable_readers(seen).await
+}
+
+/// Whether other keys have prevented a quorum, and failed nodes have not.
+pub fn is_denied_by_other_keys(votes: &Votes) -> bool {
+    votes.is_denied_by_other_keys()
 }
 
 /// Returns an inspection without the strings that never expire, so that a break spares them.

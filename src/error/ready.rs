@@ -28,7 +28,8 @@ impl ReadyError {
 impl Votes {
     /// Whether the nodes that granted are a quorum.
     pub(crate) fn has_quorum(&self) -> bool {
-        self.quorum
+        self.client
+            .quorum
             .highest_reached_by_quorum(|node| {
                 (self.nodes[node.0].1 == NodeVote::Granted).then_some(())
             })
@@ -39,7 +40,11 @@ impl Votes {
 impl fmt::Display for ReadyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { limit, votes } = self;
-        write!(f, "no quorum within {limit:?}: {} must vote", votes.quorum)?;
+        write!(
+            f,
+            "no quorum within {limit:?}: {} must vote",
+            votes.client.quorum
+        )?;
         votes
             .failures()
             .try_for_each(|(node, failure)| write!(f, "; {node}: {failure}"))?;

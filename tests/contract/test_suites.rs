@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use redlock_quorum::testing::LocalCluster;
-use redlock_quorum::{Redlock, RedlockBuilder};
+use redlock_quorum::testing::{Data, LocalCluster};
+use redlock_quorum::{QuarantineCause, Redlock, RedlockBuilder};
 
-use crate::support::{builder, everywhere, leases_of, no_quorum, try_lock};
+use crate::support::{
+    builder, default_builder, everywhere, in_quarantine, is_kvrocks, leases_of, no_quorum, servers,
+    try_lock,
+};
 
 fn new_servers(nodes: usize) -> LocalCluster {
     let cluster = LocalCluster::builder().nodes(nodes).undeclared();
@@ -29,6 +32,31 @@ async fn a_try_on_a_new_server_fails_with_the_remedies_for_tests() {
         assert!(printed.contains("`Redlock::ready`"), "{printed}");
         let setting = "only in tests, set `dangerous_no_locks_on_new_nodes`";
         assert!(printed.contains(setting), "{printed}");
+    }
+}
+
+/// The client may be a production service, whose log must not suggest the setting on a patch night.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_has_held_a_lock_names_the_setting_for_tests_only_after_a_flush() {
+    if is_kvrocks() {
+        eprintln!("SKIPPED: a flush of Kvrocks looks like a restart");
+        return;
+    }
+    for is_flushed in [true, false] {
+        let cluster = servers(1);
+        let connecting = default_builder().nodes(cluster.urls()).connect();
+        let redlock = connecting.await.unwrap();
+        redlock.lock("job").await.unwrap().finish().await.unwrap();
+        if is_flushed {
+            everywhere(&cluster, &["FLUSHALL"]);
+        } else {
+            cluster.restart(0, Data::Lost).unwrap();
+            in_quarantine(&redlock, QuarantineCause::NewOrWiped).await;
+        }
+        let error = no_quorum(try_lock(&redlock, "job").await);
+        for printed in [format!("{error}"), format!("{error:?}")] {
+            assert_eq!(printed.contains("dangerous_"), is_flushed, "{printed}");
+        }
     }
 }
 

@@ -27,6 +27,21 @@ fn run_on_a_held_lock_names_the_holder_and_exits_with_the_conflict_exit_code() {
     assert!(!scene.has("ran"));
 }
 
+/// With a quorum of three nodes, one that has lost the key leaves a lock without a known holder.
+#[test]
+fn a_refusal_by_other_keys_does_not_blame_the_nodes_that_have_answered() {
+    let scene = Scene::new(3);
+    scene.hold("k", &[1, 2]);
+    let refused = scene.run("run --set=quorum=3 --no-wait k -- true");
+    refused.tells(
+        69,
+        "…but other keys deny the lock\n…: denied the lock\n…`redlock inspect`…",
+    );
+    for blame in ["must answer", "this client's key"] {
+        assert!(!refused.stderr.contains(blame), "{}", refused.stderr);
+    }
+}
+
 /// A job that would never run again must not go unnoticed.
 #[test]
 fn a_non_lock_key_is_reported_even_if_the_conflict_exit_code_is_0() {
