@@ -203,6 +203,10 @@ fn from_generic_error(message: &str) -> NodeFailure {
     if let Some((unknown, _arguments)) = message.split_once(", with args beginning with") {
         return refused(unknown);
     }
+    // Dragonfly has no code `OOM`.
+    if message.contains("Out of memory") {
+        return NodeFailure::OutOfMemory;
+    }
     if message.contains("SELECT is not allowed in cluster mode")
         || message.contains("DB index is out of range")
     {
@@ -274,6 +278,11 @@ mod tests {
             (
                 "Error running script (call to f_ab): @user_script:17: @user_script: 17: -OOM command not allowed when \
                  used memory > 'maxmemory'.",
+                "out of memory",
+            ),
+            ("Out of memory", "out of memory"),
+            (
+                "Error running script (call to ab): @user_script:17: -ERR Out of memory",
                 "out of memory",
             ),
             (
