@@ -9,7 +9,7 @@ use redlock_console::{CommandTarget, Exit, Failure};
 use redlock_quorum::{Holder, Inspection, KeyContent, LockState, NodeInspection, Waiter};
 use serde_json::{Value, json};
 
-use crate::holder_format::{self, HoldStatus, InspectedResource};
+use crate::holder_format::{self, HoldStatus, InspectedResource, WAITERS_HELP};
 use crate::node_report::SurveyedNode;
 use crate::watch::{self, View, WatchArgs};
 
@@ -30,7 +30,7 @@ Examples:
 
 /// The options of `redlock inspect`. Has no `Debug`, because URLs hold passwords.
 #[derive(clap::Args)]
-#[command(about = "Show who holds a lock", long_about = ABOUT, after_long_help = after_help(EXAMPLES))]
+#[command(about = "Show who holds a lock", long_about = format!("{ABOUT}\n\n{WAITERS_HELP}"), after_long_help = after_help(EXAMPLES))]
 pub(crate) struct Args {
     #[command(flatten)]
     nodes: NodeArgs,
@@ -129,7 +129,8 @@ impl View for InspectView {
         let waiters = lock.waiters();
         if !waiters.is_empty() {
             let waiting = holder_format::describe_waiters(&waiters);
-            let _ = writeln!(text, "{}", medium.fill("waiting: ", &waiting));
+            let head = format!("{}: ", holder_format::count_waiters(&waiters));
+            let _ = writeln!(text, "{}", medium.fill(&head, &waiting));
         }
         text + &watch::node_table(&self.nodes, medium)
     }
