@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use redlock_quorum::testing::InProcessCluster;
 use redlock_quorum::{Error, Guard, OptionalExt as _, Retry, TickOutcome};
+use tokio::time::sleep;
 
 const PAGE: &str = include_str!("../../../docs/migrating.md");
 
@@ -74,5 +76,34 @@ async fn a_translated_job_runs_on_one_replica() -> anyhow::Result<()> {
         );
         assert_eq!(matches!(outcome.unwrap(), TickOutcome::Ran(())), is_first);
     }
+    Ok(())
+}
+
+/// One by one, the waiters would need at least 200 round trips.
+#[tokio::test(start_paused = true)]
+async fn waiters_for_a_result_continue_together_after_its_holder() -> Result<(), Error> {
+    const ROUND_TRIP: Duration = Duration::from_millis(2);
+    const WORK: Duration = Duration::from_secs(1);
+    let cluster = InProcessCluster::new();
+    let redlock = cluster.connect().await;
+    let name = "lock:fill";
+    let held = cluster.connect().await.lock(name).await?;
+    cluster.delay(ROUND_TRIP);
+    let began = cluster.now();
+    assert_offers(
+        "a loop that polls",
+        "redlock.lock_shared(name).await?.finish().await?",
+    );
+    let waiters = (0..200).map(async |_| {
+        redlock.lock_shared(name).await?.finish().await?;
+        Ok(cluster.now())
+    });
+    let holder = async {
+        sleep(WORK).await;
+        held.finish().await
+    };
+    let (ends, ()) = tokio::try_join!(try_join_all(waiters), holder)?;
+    let expected = began + WORK..began + WORK + 20 * ROUND_TRIP;
+    assert!(ends.iter().all(|end| expected.contains(end)), "{ends:?}");
     Ok(())
 }
