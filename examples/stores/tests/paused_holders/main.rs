@@ -7,6 +7,8 @@
 mod mariadb;
 #[path = "../../../../tests/support/named_block.rs"]
 mod named_block;
+mod outbox;
+mod transfer;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -138,6 +140,9 @@ fn statement(name: &str) -> &'static str {
 fn documented_postgres_statements_match_the_tested_ones() {
     assert_eq!(statement("postgres-read"), postgres::READ);
     assert_eq!(statement("postgres-write"), postgres::WRITE);
+    assert_eq!(statement("postgres-read-two"), postgres::READ_TWO);
+    let begin = format!("BEGIN; {}", postgres::TIMEOUT);
+    assert_eq!(statement("postgres-begin"), begin);
 }
 
 /// Connects to PostgreSQL. Each test has its table in a schema of its own.
