@@ -1,26 +1,54 @@
-//! Rate limiting for warnings that many locks can trigger at once.
+//! Rate limiting for log events that many locks can trigger at once.
 
 use std::time::Duration;
 
 use crate::types::Moment;
 use crate::types::sync::Mutex;
 
-/// A rate limiter for one kind of warning. Stores when the warning was last logged.
-#[derive(Default)]
-pub(super) struct LogLimiter(Mutex<Option<Moment>>);
+/// A rate limiter for one kind of event. By default, it admits one event per minute.
+pub(super) struct LogLimiter {
+    interval: Duration,
+    latest: Mutex<Option<LoggedEvent>>,
+}
+
+struct LoggedEvent {
+    at: Moment,
+    /// The number of later events that were not logged.
+    suppressed: u64,
+}
+
+impl Default for LogLimiter {
+    fn default() -> Self {
+        Self::new(Duration::from_mins(1))
+    }
+}
 
 impl LogLimiter {
-    const INTERVAL: Duration = Duration::from_mins(1);
+    pub(super) fn new(interval: Duration) -> Self {
+        let latest = Mutex::new(None);
+        Self { interval, latest }
+    }
 
-    /// Whether the caller should log the warning now. Returns `true` at most once per
-    /// [`INTERVAL`](Self::INTERVAL).
+    /// Whether the caller should log its event now.
     pub(super) fn should_log(&self, now: Moment) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.until(now) >= Self::INTERVAL);
-        if is_due {
-            *last = Some(now);
+        self.admit(now).is_some()
+    }
+
+    /// Admits at most one event per interval, and returns the number of events that were suppressed
+    /// since the previous one. Returns `None` if this event is suppressed too.
+    pub(super) fn admit(&self, now: Moment) -> Option<u64> {
+        let mut latest = self.latest.lock();
+        if let Some(latest) = &mut *latest
+            && latest.at.until(now) < self.interval
+        {
+            latest.suppressed += 1;
+            return None;
         }
-        is_due
+        let previous = latest.replace(LoggedEvent {
+            at: now,
+            suppressed: 0,
+        });
+        Some(previous.map_or(0, |previous| previous.suppressed))
     }
 }
 

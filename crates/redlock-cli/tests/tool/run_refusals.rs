@@ -14,7 +14,8 @@ fn run_on_a_held_lock_names_the_holder_and_exits_with_the_conflict_exit_code() {
         ("--no-wait", 75, held),
         ("--no-wait --conflict-exit-code=0", 0, ""),
         ("--no-wait --conflict-exit-code=3", 3, held),
-        ("--wait=2s", 75, "…renewed after waiting 2s;…"),
+        // The library's event about a slow call is not printed, because cron would mail it.
+        ("--wait=2s", 75, &format!("{held} after waiting 2s;…")),
     ] {
         let run = format!("run {options} k -- touch ran");
         scene.run(&run).tells(code, message);
