@@ -228,9 +228,10 @@ fn advice_on(setting: &str) -> String {
              file\""
                 .to_owned()
         }
-        "max_takeover" | "tolerated_outage" => {
-            "Move it into that table, so that the requirement is checked".to_owned()
-        }
+        "max_takeover" | "tolerated_outage" => format!(
+            "Move it into that table, so that the requirement is checked. If it is your service's \
+             own, set {setting} in that table too, to what you require of locks"
+        ),
         "tolerated_failures" => move_or_set("0"),
         "max_hold" => move_or_set("the limit that locks should have, or to \"365days\" for none"),
         _ => move_or_set("the value that locks use now"),
