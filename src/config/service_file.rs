@@ -147,10 +147,12 @@ fn tables_in<'a, 'i>(value: &'a DeValue<'i>) -> impl Iterator<Item = &'a DeTable
     value.as_table().into_iter().chain(listed)
 }
 
-/// Whether a key of `table` has the name of a setting, or of the table `retry`.
+/// Whether `table` has a key with the name of a setting, or the table `retry`.
 pub(super) fn has_settings(table: &DeTable<'_>) -> bool {
-    let mut names = table.keys().map(|key| key.get_ref());
-    names.any(|name| name == "retry" || Setting::find_by_name(name).is_some())
+    table.iter().any(|(key, value)| {
+        let name = key.get_ref();
+        Setting::find_by_name(name).is_some() || name == "retry" && value.get_ref().is_table()
+    })
 }
 
 impl OutsideKey<'_> {
