@@ -60,20 +60,26 @@ pub(super) fn stray_keys(
     origin: impl Fn(&Range<usize>) -> SettingOrigin,
 ) -> Vec<SettingsError> {
     let found = find_outside(document, |key| key.reported_setting());
-    let errors = found.into_iter().map(|(setting, keys)| {
-        let mut advice = advice_on(setting);
-        if keys.count > 1 {
-            let last = origin(&keys.last);
-            advice += &format!(". {} keys have this name, the last at {last}", keys.count);
-        }
-        let error = SettingsError::Misplaced {
-            setting,
-            name: keys.first_path,
-            advice,
-        };
-        error.with_origin(&origin(&keys.first))
-    });
-    errors.collect()
+    found
+        .into_iter()
+        .map(|(setting, keys)| keys.into_error(setting, advice_on(setting), &origin))
+        .collect()
+}
+
+/// Returns the warning about the nodes of a profile, such as `[production.redlock]`, if there are any.
+///
+/// Unlike other stray keys, these are not superseded by the `[redlock]` table. They are certainly meant
+/// for locks, and production may be running on the table's nodes for development.
+pub(super) fn profile_nodes(
+    document: &DeTable<'_>,
+    origin: impl Fn(&Range<usize>) -> SettingOrigin,
+) -> Option<SettingsError> {
+    let mut found = find_outside(document, |key| key.is_profile_nodes().then_some("nodes"));
+    let (setting, keys) = found.pop()?;
+    let advice = "To end this warning, give each profile a file of its own, or pass the nodes in a \
+                  variable. Do not change a client's nodes in a rolling deploy, which can give a lock \
+                  two holders; see docs/change-nodes.md, \"Move locks\"";
+    Some(keys.into_error(setting, advice.to_owned(), origin))
 }
 
 /// Returns the error for a `redlock` table with settings inside another table, such as
@@ -175,6 +181,10 @@ impl OutsideKey<'_> {
         is_reported.then_some(setting.name())
     }
 
+    fn is_profile_nodes(&self) -> bool {
+        self.local_path == "nodes" && self.local_path != self.path
+    }
+
     fn is_nested_table(&self) -> bool {
         self.name == SERVICE_TABLE && self.value.as_table().is_some_and(has_settings)
     }
@@ -200,6 +210,24 @@ impl Occurrences {
         if key.span.start > self.last.start {
             self.last = key.span.clone();
         }
+    }
+
+    fn into_error(
+        self,
+        setting: &'static str,
+        mut advice: String,
+        origin: impl Fn(&Range<usize>) -> SettingOrigin,
+    ) -> SettingsError {
+        if self.count > 1 {
+            let last = origin(&self.last);
+            advice += &format!(". {} keys have this name, the last at {last}", self.count);
+        }
+        let error = SettingsError::Misplaced {
+            setting,
+            name: self.first_path,
+            advice,
+        };
+        error.with_origin(&origin(&self.first))
     }
 }
 
