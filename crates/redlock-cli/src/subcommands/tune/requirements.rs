@@ -133,8 +133,8 @@ pub(super) fn describe_missed(
     missed.chain(conflict).collect()
 }
 
-/// Says which requirements the nodes cannot meet, because they need the timings `needed` instead of
-/// `start`, and how to resolve that.
+/// Says which requirements the nodes or the timeouts in use cannot meet, because they need the timings
+/// `needed` instead of `start`, and how to resolve that.
 fn describe_conflict(settings: &Settings, start: HolderTimings, needed: HolderTimings) -> String {
     let mut requirements = Vec::new();
     let mut figures = Vec::new();
@@ -152,8 +152,18 @@ fn describe_conflict(settings: &Settings, start: HolderTimings, needed: HolderTi
     }
     let mut changes = assignments(needed).to_vec();
     changes.retain(|assignment| !assignments(start).contains(assignment));
+    let is_only_the_ttl = start
+        == HolderTimings {
+            ttl: start.ttl,
+            ..needed
+        };
+    let cause = if is_only_the_ttl && !rules::survives_outages(start) {
+        "timeouts"
+    } else {
+        "nodes"
+    };
     format!(
-        "these nodes cannot meet {}. They need {}, and then {}. No change is proposed. {}",
+        "these {cause} cannot meet {}. They need {}, and then {}. No change is proposed. {}",
         requirements.join(" and "),
         changes.join(", "),
         figures.join(", and "),
