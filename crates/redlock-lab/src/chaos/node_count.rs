@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redlock_console::{Failure, Report};
-use redlock_quorum::Redlock;
+use redlock_quorum::internal::builder_without_secrets;
 
 use super::plan::plan_faults;
 use super::quarantine::Quarantine;
@@ -71,7 +71,7 @@ pub(super) fn load_scenario(
 /// Returns the number of nodes in the variable, if it is set and valid.
 fn of_environment() -> Option<usize> {
     let urls = std::env::var(VARIABLE).ok()?;
-    let builder = Redlock::builder().flag(VARIABLE, "nodes", &urls);
+    let builder = builder_without_secrets().flag(VARIABLE, "nodes", &urls);
     Some(builder.settings().ok()?.nodes())
 }
 
