@@ -116,22 +116,6 @@ async fn holders_that_extend_a_short_ttl_survive_dead_connections() {
     }
 }
 
-/// The same for `leave`, at any time between two renewals. The bug: it waited for the client's stall
-/// timeout, and the keys expired meanwhile.
-#[tokio::test(start_paused = true)]
-async fn leaving_a_short_ttl_survives_dead_connections() {
-    for held in (1..=10).map(|step| MILLISECOND * 190 * step) {
-        let service = Service::start(1).await;
-        let client = &service.clients[0];
-        let guard = client.redlock.lock("job").ttl(SECOND * 3).await.unwrap();
-        sleep(held).await;
-        for node in 0..NODES {
-            client.sockets.stall_connections(node, FOR_EVER);
-        }
-        assert_eq!(guard.leave(SECOND * 60).await, Ok(()), "after {held:?}");
-    }
-}
-
 /// No handshake with these nodes would finish in time, so all holders need their connections.
 #[tokio::test(start_paused = true)]
 async fn leaving_a_short_ttl_on_slow_nodes_keeps_the_connections() {

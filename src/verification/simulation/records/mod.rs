@@ -10,7 +10,7 @@ mod calls;
 mod stops;
 
 use std::fmt::Write as _;
-use std::{env, fs};
+use std::{env, fs, thread};
 
 /// A table with `N` figures in each row.
 struct Record<const N: usize> {
@@ -23,7 +23,7 @@ struct Record<const N: usize> {
 }
 
 /// A simulated run that fills one or several rows.
-trait Scene<const N: usize> {
+trait Scene<const N: usize>: Sync {
     /// Returns the text before the figures of each row. No label may be the start of another.
     fn labels(&self) -> Vec<String>;
 
@@ -64,7 +64,12 @@ impl<const N: usize> Record<N> {
                     }
                     _ if is_recording => {
                         let seeds = runs.len() as u64..self.seeds;
-                        runs.extend(seeds.map(|seed| scene.simulate(seed)));
+                        thread::scope(|scope| {
+                            let scene = &scene;
+                            let spawn = |seed| scope.spawn(move || scene.simulate(seed));
+                            let threads: Vec<_> = seeds.map(spawn).collect();
+                            runs.extend(threads.into_iter().map(|it| it.join().unwrap()));
+                        });
                         let figures = |column| runs.iter().map(move |run| run[index][column]);
                         let ranges = std::array::from_fn(|column| format_range(figures(column)));
                         table += &self.row(label, ranges);

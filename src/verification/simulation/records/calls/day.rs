@@ -1,73 +1,62 @@
-//! One ordinary day: a client makes calls at random times, far below the capacity of the nodes,
-//! while a common fault happens twice.
+//! One day: groups of callers make calls at their own pace, while a fault happens.
 
-use std::error::Error;
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use futures::future::{join, try_join_all};
+use futures::future::{join, join_all, try_join_all};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
-use crate::types::Env as _;
+use super::work::{Ending, HELD, Work};
 use crate::verification::simulation::fleet_scenarios::Fleet;
 use crate::verification::simulation::locks::LockKind;
 use crate::verification::simulation::open_load::{Call, SECOND, Service, count_lost};
-use crate::{ExtendError, Guard, TickOutcome};
 
-const MILLISECOND: Duration = Duration::from_millis(1);
-/// A day has one fault in each of its two halves.
-const HALF_DAY: Duration = Duration::from_secs(5);
-const CALLS: usize = 250;
-/// The TTLs of the locks that are held all day, in seconds.
+pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
+/// When the fault happens. A day that has ended by then omits the second time.
+const FAULT_TIMES: [Duration; 2] = [Duration::from_millis(1500), Duration::from_millis(6500)];
+/// The TTLs of the locks that are held all day, in seconds. The first lock is [`HELD`].
 const HOLDER_TTLS: [u32; 4] = [5, 5, 10, 10];
-const HOLD: Duration = Duration::from_millis(10);
-/// A TTL that ends before the client's own stall timeout.
-const SHORT_TTL: Duration = Duration::from_secs(3);
+/// Outlasts the repeats of a release, and the renewer's last check.
+const SETTLING: Duration = Duration::from_secs(5);
 /// The shortest retransmission timeout of Linux.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The round trip to another continent.
 const FAR: Duration = Duration::from_millis(175);
 
-#[derive(Clone, Copy, Debug)]
 pub(super) struct Day {
-    pub(super) work: Work,
+    pub(super) groups: Vec<Callers>,
     pub(super) fault: Fault,
     pub(super) nodes: usize,
     pub(super) round_trip_ms: u32,
+    pub(super) seconds: u32,
+    /// The number of runs whose calls are added up for one seed of the record.
+    pub(super) runs: u64,
 }
 
-/// What each call does.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Work {
-    /// Takes a lock of its own. Only the calls for [`LockKind::Multi`] share their names.
-    Lock(LockKind, Wait),
-    /// Takes the mutex that all calls share.
-    OneMutex(Wait),
-    /// Takes a permit of the semaphore that all calls share, which has this many.
-    OneSemaphore(usize, Wait),
-    /// Takes a token lock, as `redlock serve` does.
-    TokenLock,
-    /// Holds a lock with [`SHORT_TTL`] for a second, and extends it to this many seconds.
-    Extend(u32),
-    /// Holds a lock with a TTL of this many seconds for half a second, and leaves it.
-    Leave(u32),
-    /// Runs one tick of a periodic job.
-    Job,
+/// Callers that do the same work. They have one row in the record.
+pub(super) struct Callers {
+    pub(super) name: String,
+    pub(super) work: Work,
+    pub(super) hold_ms: u32,
+    pub(super) per_second: u32,
+    /// The number of calls that arrive at once.
+    pub(super) burst: u32,
+    /// The clients that make the calls in turn.
+    pub(super) clients: Range<usize>,
 }
 
+/// A fault of one node affects the node that hosts the queue of the callers' only lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wait {
-    Try,
-    /// Half a second.
-    Short,
-    Default,
-}
-
-#[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     None,
+    /// All day, each direction of each route has up to this many milliseconds of jitter.
+    Jitter(u32),
+    /// All day, each node needs this many microseconds for each command.
+    Overload(u64),
+    OneHung,
     /// One node pauses for this many milliseconds.
     OnePauses(u32),
     AllPause(u32),
@@ -81,136 +70,132 @@ pub(super) enum Fault {
     DeadConnections,
 }
 
+/// The outcome of one run of a day.
+pub(super) struct Run {
+    /// The calls of each group.
+    pub(super) calls: Vec<Vec<Outcome>>,
+    /// The commands that the busiest node has run during the calls.
+    pub(super) commands: usize,
+    pub(super) lost_holders: usize,
+    /// How many more tasks than before the clients have, once the locks have expired.
+    pub(super) tasks_left: usize,
+}
+
+pub(super) struct Outcome {
+    pub(super) client: usize,
+    pub(super) ending: Ending,
+    pub(super) took: Duration,
+}
+
 impl Day {
-    /// Returns the failed calls, the lost holders, and the p99 of all calls in milliseconds.
-    pub(super) async fn simulate(self, seed: u64) -> [usize; 3] {
+    #[tokio::main(flavor = "current_thread", start_paused = true)]
+    pub(super) async fn run(&self, seed: u64) -> Run {
         let service = self.start_service(seed).await;
-        let holders = try_join_all(HOLDER_TTLS.map(|ttl| {
+        let tasks_before = count_tasks(&service);
+        let holders = HOLDER_TTLS.iter().enumerate().map(|(index, ttl)| {
             let mut call = Call::new(LockKind::Mutex);
-            call.options.ttl = SECOND * ttl;
+            call.name = (index == 0).then_some(HELD);
+            call.options.ttl = SECOND * *ttl;
             service.acquire(call)
-        }));
-        let holders = holders.await.unwrap();
-        let mut random = StdRng::seed_from_u64(seed);
-        // One call at a random time in each interval, so that a fault meets equally many calls
-        // with each seed.
-        let interval = HALF_DAY * 2 / CALLS as u32;
-        let arrivals =
-            (0..CALLS).map(|call| interval.mul_f64(call as f64 + random.random::<f64>()));
-        let calls = service.offer_at(arrivals, |number| {
-            let service = Arc::clone(&service);
-            async move {
-                let began = service.now();
-                let has_failed = self.work.run(&service, number).await.is_err();
-                (service.now() - began, has_failed)
-            }
         });
-        let faults = async {
-            sleep(SECOND * 3 / 2).await;
-            join(self.fault.inject(&service), sleep(HALF_DAY)).await;
+        let holders = try_join_all(holders).await.unwrap();
+        self.fault.begin_day(&service);
+        let commands_before = count_commands(&service);
+        let mut random = StdRng::seed_from_u64(seed);
+        let groups = self.groups.iter();
+        let groups = groups.map(|callers| callers.call(&service, self.seconds, random.random()));
+        let times = FAULT_TIMES.iter().filter(|at| **at < SECOND * self.seconds);
+        let faults = times.map(async |at| {
+            sleep(*at).await;
             self.fault.inject(&service).await;
-        };
-        let (mut results, ()) = join(calls, faults).await;
+        });
+        let (calls, _) = join(join_all(groups), join_all(faults)).await;
         service.assert_safe();
-        results.sort_unstable();
-        let failed = results.iter().filter(|(_, has_failed)| *has_failed);
-        let (p99, _) = results[CALLS * 99 / 100];
-        [
-            failed.count(),
-            count_lost(&holders),
-            p99.as_millis() as usize,
-        ]
+        let commands = count_commands(&service).into_iter().zip(commands_before);
+        let commands = commands.map(|(after, before)| after.saturating_sub(before));
+        let lost_holders = count_lost(&holders);
+        drop(holders);
+        wait_for_expiry(&service).await;
+        Run {
+            calls,
+            commands: commands.max().unwrap(),
+            lost_holders,
+            tasks_left: count_tasks(&service).saturating_sub(tasks_before),
+        }
     }
 
-    async fn start_service(self, seed: u64) -> Arc<Service> {
+    async fn start_service(&self, seed: u64) -> Arc<Service> {
         let fleet = Fleet::with_nodes(self.nodes, seed);
-        for node in 0..self.nodes {
-            fleet.network.route((0, node)).modify(|route| {
-                route.delay_min = match (self.fault, node) {
-                    (Fault::FarNodeStandsIn, 2) => FAR / 2,
+        let clients = self.groups.iter().map(|it| it.clients.end).max().unwrap();
+        for path in paths(clients, self.nodes) {
+            fleet.network.route(path).modify(|route| {
+                route.delay_min = match (self.fault, path) {
+                    (Fault::FarNodeStandsIn, (_, 2)) => FAR / 2,
                     _ => MILLISECOND * self.round_trip_ms / 2,
                 };
                 route.delay_max = route.delay_min.mul_f64(1.05);
             });
         }
-        Service::start_on(fleet, 1, Fleet::builder_for(self.nodes)).await
+        Service::start_on(fleet, clients, Fleet::builder_for(self.nodes)).await
     }
 }
 
-impl Work {
-    async fn run(self, service: &Service, number: usize) -> Result<(), Box<dyn Error>> {
-        let client = &service.clients[0];
-        let redlock = &client.redlock;
-        let name = format!("call:{number}");
-        match self {
-            Self::Lock(kind, wait) => {
-                let call = Call::new(kind).with_max_wait(wait.max_wait());
-                let _lock = service.acquire(call).await?;
-                sleep(HOLD).await;
-            }
-            Self::OneMutex(wait) => {
-                let _guard = redlock.lock("one").max_wait(wait.max_wait()).await?;
-                sleep(HOLD).await;
-            }
-            Self::OneSemaphore(permits, wait) => {
-                let permit = redlock.permit("one", permits);
-                let _guard = permit.max_wait(wait.max_wait()).await?;
-                sleep(HOLD).await;
-            }
-            Self::TokenLock => {
-                let lock = redlock.token_lock(&name)?;
-                lock.take("", SHORT_TTL).await?;
-            }
-            Self::Extend(ttl) => {
-                let guard = redlock.lock(&name).ttl(SHORT_TTL).keep_alive(false).await?;
-                sleep(SECOND).await;
-                extend_until_lost(&guard, SECOND * ttl).await?;
-            }
-            Self::Leave(ttl) => {
-                let guard = redlock.lock(&name).ttl(SECOND * ttl).await?;
-                sleep(SECOND / 2).await;
-                guard.leave(SECOND * 60).await?;
-            }
-            Self::Job => {
-                let now = client.process.env.wall_micros();
-                let tick = UNIX_EPOCH + Duration::from_secs(now / 1_000_000);
-                let job = redlock.periodic_job(&name)?;
-                let run = job.run_once(tick, async |_, _| Ok::<_, !>(()));
-                if run.await? != TickOutcome::Ran(()) {
-                    return Err("the only replica has skipped the tick".into());
+impl Callers {
+    async fn call(&self, service: &Arc<Service>, seconds: u32, seed: u64) -> Vec<Outcome> {
+        let mut random = StdRng::seed_from_u64(seed);
+        // One call at a random time in each interval, so that a fault meets equally many calls with
+        // each seed. The first call of a burst takes the others along.
+        let interval = SECOND / self.per_second;
+        let firsts = (0..self.per_second * seconds).step_by(self.burst as usize);
+        let bursts = firsts.flat_map(|number| {
+            let arrival = interval.mul_f64(f64::from(number) + random.random::<f64>());
+            std::iter::repeat_n(arrival, self.burst as usize)
+        });
+        let arrivals: Vec<_> = bursts.collect();
+        let names = self.work.draw_names(service, arrivals.len(), &mut random);
+        let work = self.work;
+        let hold = MILLISECOND * self.hold_ms;
+        let calls = service.offer_at(arrivals, |number| {
+            let service = Arc::clone(service);
+            let client = self.clients.start + number % self.clients.len();
+            let names = names[number].clone();
+            async move {
+                let began = service.now();
+                let ending = work.run(&service, client, &names, hold).await;
+                let took = service.now() - began;
+                Outcome {
+                    client,
+                    ending,
+                    took,
                 }
             }
-        }
-        Ok(())
-    }
-}
-
-async fn extend_until_lost(guard: &Guard, ttl: Duration) -> Result<(), ExtendError> {
-    loop {
-        match guard.extend(ttl).await {
-            Err(_) if guard.is_valid() => sleep(MILLISECOND * 50).await,
-            result => return result,
-        }
-    }
-}
-
-impl Wait {
-    fn max_wait(self) -> Duration {
-        match self {
-            Self::Try => Duration::ZERO,
-            Self::Short => SECOND / 2,
-            Self::Default => SECOND * 35,
-        }
+        });
+        calls.await
     }
 }
 
 impl Fault {
+    fn begin_day(self, service: &Service) {
+        let network = &service.fleet.network;
+        if let Self::Jitter(millis) = self {
+            for path in paths(service.clients.len(), network.address_count()) {
+                let route = network.route(path);
+                route.modify(|route| route.delay_max = route.delay_min + MILLISECOND * millis);
+            }
+        } else if let Self::Overload(micros) = self {
+            for server in network.servers() {
+                server.set_command_cost(Duration::from_micros(micros));
+            }
+        }
+    }
+
     async fn inject(self, service: &Service) {
         let network = &service.fleet.network;
         let sockets = &service.clients[0].sockets;
         let first = &network.servers()[0];
         match self {
-            Self::None => {}
+            Self::None | Self::Jitter(_) | Self::Overload(_) => {}
+            Self::OneHung => first.set_paused(true),
             Self::OnePauses(millis) => {
                 first.set_paused(true);
                 sleep(MILLISECOND * millis).await;
@@ -237,4 +222,32 @@ impl Fault {
             }
         }
     }
+}
+
+fn paths(clients: usize, nodes: usize) -> impl Iterator<Item = (usize, usize)> {
+    (0..clients).flat_map(move |client| (0..nodes).map(move |node| (client, node)))
+}
+
+fn count_commands(service: &Service) -> Vec<usize> {
+    let servers = service.fleet.network.servers().iter();
+    let counts = servers.map(|server| server.with(|server| server.commands_run()));
+    counts.map(|count| count as usize).collect()
+}
+
+fn count_tasks(service: &Service) -> usize {
+    let clients = service.clients.iter();
+    clients.map(|client| client.process.env.task_count()).sum()
+}
+
+/// Resumes a hung node, and waits until no lock has a key under its name.
+async fn wait_for_expiry(service: &Service) {
+    let servers = service.fleet.network.servers();
+    servers[0].set_paused(false);
+    let keys = || servers.iter().flat_map(|server| server.keys());
+    let limit = service.now() + SECOND * 600;
+    while let Some(key) = keys().find(|key| !key.starts_with("redlock-quorum:")) {
+        assert!(service.now() < limit, "{key} does not expire");
+        sleep(SECOND).await;
+    }
+    sleep(SETTLING).await;
 }

@@ -1,100 +1,77 @@
-//! The record of calls, which shows what a change costs users without overload.
+//! The record of calls: what each group of callers gets on a day. [`days`] lists the days.
 
 mod day;
+mod days;
+mod work;
 
 use super::{Record, Scene};
-use crate::verification::simulation::locks::LockKind::{
-    Leader, Multi, Mutex, Permit, Reader, Writer,
-};
-use day::Fault::{
-    AllPause, DeadConnections, DeadNodeAndJitter, FarNodeStandsIn, OnePauses, Retransmission,
-};
-use day::Wait::{Default, Short, Try};
-use day::Work::{Extend, Job, Leave, Lock, OneMutex, OneSemaphore, TokenLock};
-use day::{Day, Fault, Work};
+use day::{Day, Run};
+use work::Ending;
 
-const RECORD: Record<3> = Record {
+/// Keeps the record at about a minute of one core in `make test`.
+const QUICK_CALLS_MAX: u64 = 1000;
+
+const RECORD: Record<8> = Record {
     file: "calls.txt",
-    head: "Written by `make records`: the ranges over 8 seeds. calls/day.rs defines the terms.
+    head: "\
+Written by `make records`: the ranges over 8 seeds. calls/days.rs defines the rows, and a row with + shares the day above it.
+  lost       holders that have lost their locks, among the callers and four bystanders that hold a lock all day
+  p99        of the time in ms until a call has failed, or has done its work
+  share      the served calls of the worst client, in percent of the mean
+  commands   of the busiest node, for 10 calls of the day
+  tasks      how many more tasks than before the clients have, once the locks have expired
 
-work                       fault             nodes  round trip",
-    figures: ["failed calls", "lost holders", "   p99 in ms"],
+callers                                      fault             nodes  round trip",
+    figures: ["served", "contended", "outage", "lost", "p99", "share", "commands", "tasks"],
     seeds: 8,
 };
 
-/// The work, the fault, the number of nodes, and the round trip in milliseconds.
-const DAYS: &[(Work, Fault, usize, u32)] = &[
-    (Lock(Mutex, Try), Fault::None, 3, 1),
-    (Lock(Leader, Short), Fault::None, 1, 70),
-    (OneMutex(Short), Fault::None, 3, 1),
-    (OneSemaphore(50, Try), Fault::None, 1, 70),
-    (OneSemaphore(50, Short), Fault::None, 1, 70),
-    (OneSemaphore(3, Default), Fault::None, 3, 70),
-    (Lock(Mutex, Try), OnePauses(2000), 3, 20),
-    (Lock(Multi, Short), OnePauses(550), 3, 1),
-    (OneSemaphore(50, Short), OnePauses(1000), 3, 20),
-    (Leave(3), OnePauses(2000), 3, 20),
-    (Lock(Mutex, Try), AllPause(300), 1, 1),
-    (Lock(Reader, Try), AllPause(300), 3, 70),
-    (Lock(Writer, Short), AllPause(300), 1, 20),
-    (OneSemaphore(50, Short), AllPause(300), 1, 70),
-    (TokenLock, AllPause(550), 1, 20),
-    (TokenLock, AllPause(550), 3, 70),
-    (Lock(Mutex, Short), AllPause(550), 1, 20),
-    (Lock(Leader, Try), AllPause(550), 1, 20),
-    (Lock(Multi, Default), AllPause(550), 1, 1),
-    (Lock(Permit, Try), AllPause(1000), 1, 20),
-    (Lock(Reader, Short), AllPause(1000), 1, 1),
-    (Lock(Leader, Default), AllPause(1000), 1, 70),
-    (Job, AllPause(1000), 1, 20),
-    (Extend(10), AllPause(1500), 1, 70),
-    (Leave(3), AllPause(1500), 1, 70),
-    (Lock(Mutex, Default), AllPause(2000), 3, 20),
-    (OneSemaphore(50, Default), AllPause(2000), 1, 20),
-    (Leave(3), AllPause(2000), 1, 20),
-    (Leave(10), AllPause(2000), 1, 70),
-    (Lock(Writer, Try), Retransmission, 1, 70),
-    (Lock(Mutex, Short), Retransmission, 1, 70),
-    (Lock(Multi, Try), Retransmission, 3, 1),
-    (Lock(Mutex, Try), DeadNodeAndJitter, 3, 70),
-    (Lock(Permit, Short), DeadNodeAndJitter, 3, 20),
-    (Lock(Reader, Default), DeadNodeAndJitter, 3, 70),
-    (Lock(Mutex, Try), FarNodeStandsIn, 3, 1),
-    (TokenLock, FarNodeStandsIn, 3, 1),
-    (Lock(Mutex, Try), DeadConnections, 1, 1),
-    (Lock(Writer, Default), DeadConnections, 3, 20),
-    (Extend(3), DeadConnections, 1, 20),
-    (Extend(10), DeadConnections, 1, 20),
-    (Leave(3), DeadConnections, 3, 20),
-    (Job, DeadConnections, 1, 70),
-];
-
 #[test]
 fn calls_are_as_recorded() {
-    RECORD.check(DAYS.iter().map(|&(work, fault, nodes, round_trip_ms)| Day {
-        work,
-        fault,
-        nodes,
-        round_trip_ms,
-    }));
+    RECORD.check(days::days());
 }
 
-impl Scene<3> for Day {
+impl Scene<8> for Day {
     fn labels(&self) -> Vec<String> {
-        let work = format!("{:?}", self.work);
         let fault = format!("{:?}", self.fault);
-        vec![format!(
-            "{work:27}{fault:18}{:5}{:9} ms",
-            self.nodes, self.round_trip_ms
-        )]
+        let network = format!("{fault:18}{:5}{:9} ms", self.nodes, self.round_trip_ms);
+        let names = self.groups.iter().map(|callers| &callers.name);
+        names.map(|name| format!("{name:45}{network}")).collect()
     }
 
-    #[tokio::main(flavor = "current_thread", start_paused = true)]
-    async fn simulate(&self, seed: u64) -> Vec<[usize; 3]> {
-        vec![Day::simulate(*self, seed).await]
+    fn simulate(&self, seed: u64) -> Vec<[usize; 8]> {
+        let seeds = seed * self.runs..(seed + 1) * self.runs;
+        let runs: Vec<_> = seeds.map(|seed| self.run(seed)).collect();
+        let groups = 0..self.groups.len();
+        groups.map(|group| self.figures(group, &runs)).collect()
     }
 
     fn is_quick(&self) -> bool {
-        true
+        let per_second: u32 = self.groups.iter().map(|it| it.per_second).sum();
+        u64::from(per_second * self.seconds) * self.runs <= QUICK_CALLS_MAX
+    }
+}
+
+impl Day {
+    fn figures(&self, group: usize, runs: &[Run]) -> [usize; 8] {
+        let calls = || runs.iter().flat_map(|run| &run.calls[group]);
+        let count = |ending| calls().filter(|call| call.ending == ending).count();
+        let sum = |figure: fn(&Run) -> usize| runs.iter().map(figure).sum::<usize>();
+        let mut times: Vec<_> = calls().map(|call| call.took).collect();
+        times.sort_unstable();
+        let clients = self.groups[group].clients.clone();
+        let served = calls().filter(|call| call.ending == Ending::Served);
+        let shares = clients.map(|client| served.clone().filter(|it| it.client == client).count());
+        let shares: Vec<_> = shares.collect();
+        [
+            count(Ending::Served),
+            count(Ending::Contended),
+            count(Ending::Outage),
+            count(Ending::Lost) + sum(|run| run.lost_holders),
+            times[times.len() * 99 / 100].as_millis() as usize,
+            100 * shares.iter().min().unwrap() * shares.len() / count(Ending::Served).max(1),
+            10 * sum(|run| run.commands) / sum(|run| run.calls.iter().flatten().count()),
+            sum(|run| run.tasks_left),
+        ]
     }
 }
