@@ -1,6 +1,7 @@
 #!/bin/sh
-# `make release`: checks that the checkout describes one new version, records its API, and runs the parts of
-# scripts/deep.sh that every release needs. Fails while any other part is stale. Tags and publishes nothing.
+# `make release`: prints the moved rows of the records, checks that the checkout describes one new version, records its
+# API, and runs the parts of scripts/deep.sh that every release needs. Fails while any other part is stale. Tags and
+# publishes nothing.
 set -eu
 
 # The files that the checks write. A resumed run finds them changed.
@@ -10,6 +11,7 @@ main() {
     cd "$(dirname -- "$0")/.."
     version=$(version_in HEAD)
     last_release=$(cat tests/released/commit)
+    print_moved_rows
     check_committed
     check_last_release
     grep -qF "This is version $version." README.md || fail "README.md must say: This is version $version."
@@ -20,6 +22,17 @@ main() {
     sh scripts/deep.sh --release
     sh scripts/deep.sh --stale || fail "these parts are stale; make deep runs them"
     echo "release: $version has passed. Commit any changes of $RECORDED, and then run: git tag v$version"
+}
+
+# Rows do not compare across a change of a record's first line, so such a record begins again at that commit.
+print_moved_rows() {
+    for record in src/verification/simulation/records/*.txt; do
+        since=$(git log -1 --format=%h -G'^Written by' "$last_release..HEAD" -- "$record")
+        since=${since:-$last_release}
+        echo "release: these rows of $record have moved since $since:"
+        sed -n '/^$/{n;s/^/ /p;q;}' "$record"
+        git diff --no-color --unified=0 "$since" -- "$record" | sed -n '/^@@/,$ { /^[-+]/p; }'
+    done
 }
 
 # A tag names a commit.
