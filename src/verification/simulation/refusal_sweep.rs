@@ -61,6 +61,8 @@ enum Callers {
     /// Tries, short waits and long waits, some of which are cancelled.
     Mixed,
     ShortWaits,
+    /// Waits of this many round trips.
+    BriefWaits(u32),
     Tries,
 }
 
@@ -127,6 +129,29 @@ fn scenarios() -> Vec<Scenario> {
                     }
                 }
             }
+        }
+    }
+    all
+}
+
+/// Returns the scenarios with waits of a few round trips for `lock`.
+fn brief_wait_scenarios(lock: Lock) -> Vec<Scenario> {
+    let mut all = Vec::new();
+    for round_trips in [3, 5, 10] {
+        for (arrivals, occupancy, fault) in [
+            (Arrivals::Bursts, 300, Fault::None),
+            (Arrivals::Bursts, 70, Fault::None),
+            (Arrivals::Steady, 100, Fault::None),
+            (Arrivals::Steady, 55, Fault::AllStall),
+        ] {
+            all.push(Scenario {
+                lock,
+                callers: Callers::BriefWaits(round_trips),
+                arrivals,
+                occupancy,
+                fault,
+                seed: all.len() as u64,
+            });
         }
     }
     all
@@ -224,6 +249,7 @@ impl Scenario {
         let max_wait = match (self.callers, random.random_range(0..10)) {
             (Callers::Mixed, 0) => LONG_WAIT,
             (Callers::Mixed, 1..4) | (Callers::ShortWaits, _) => SHORT_WAIT,
+            (Callers::BriefWaits(round_trips), _) => ROUND_TRIP * round_trips,
             (Callers::Mixed | Callers::Tries, _) => Duration::ZERO,
         };
         let is_cancelled = self.callers == Callers::Mixed && random.random_ratio(1, 10);
@@ -358,4 +384,30 @@ fn every_refusal_has_a_cause() {
     let violations = selected.into_iter().flat_map(Scenario::violations);
     let violations: Vec<_> = violations.collect();
     assert!(violations.is_empty(), "{violations:#?}");
+}
+
+/// A wait of a few round trips can end behind the client's own requests, and then has no true error. So
+/// these scenarios have a count of violations for each lock, which may only fall. `make test` runs the
+/// first lock.
+#[test]
+fn brief_waits_get_no_more_wrong_errors_than_recorded() {
+    const RECORDED: [(Lock, usize); 6] = [
+        (Lock::Semaphore(48), 254),
+        (Lock::Semaphore(4), 132),
+        (Lock::Mutex, 42),
+        (Lock::Multi, 64),
+        (Lock::ReadWrite, 0),
+        (Lock::Election, 212),
+    ];
+    let selected = match std::env::var_os("SIM_ALL_TURNS") {
+        Some(_) => &RECORDED[..],
+        None => &RECORDED[..1],
+    };
+    let counts = selected.iter().map(|&(lock, _)| {
+        let scenarios = brief_wait_scenarios(lock).into_iter();
+        let violations = scenarios.flat_map(Scenario::violations);
+        (lock, violations.inspect(|it| println!("{it}")).count())
+    });
+    let counts: Vec<_> = counts.collect();
+    assert_eq!(counts, selected, "record a count only if it has fallen");
 }
