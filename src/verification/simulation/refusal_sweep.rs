@@ -392,12 +392,12 @@ fn every_refusal_has_a_cause() {
 #[test]
 fn brief_waits_get_no_more_wrong_errors_than_recorded() {
     const RECORDED: [(Lock, usize); 6] = [
-        (Lock::Semaphore(48), 254),
-        (Lock::Semaphore(4), 132),
-        (Lock::Mutex, 42),
-        (Lock::Multi, 64),
+        (Lock::Semaphore(48), 58),
+        (Lock::Semaphore(4), 33),
+        (Lock::Mutex, 0),
+        (Lock::Multi, 9),
         (Lock::ReadWrite, 0),
-        (Lock::Election, 212),
+        (Lock::Election, 20),
     ];
     let selected = match std::env::var_os("SIM_ALL_TURNS") {
         Some(_) => &RECORDED[..],
