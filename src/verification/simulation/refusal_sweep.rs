@@ -395,7 +395,7 @@ fn brief_waits_get_no_more_wrong_errors_than_recorded() {
         (Lock::Semaphore(48), 58),
         (Lock::Semaphore(4), 33),
         (Lock::Mutex, 0),
-        (Lock::Multi, 9),
+        (Lock::Multi, 7),
         (Lock::ReadWrite, 0),
         (Lock::Election, 20),
     ];
