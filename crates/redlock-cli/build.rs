@@ -8,8 +8,8 @@ use std::{env, fs};
 
 /// The pages outside of `docs/` to which pages and messages refer.
 const OTHER_PAGES: [&str; 2] = ["CHANGELOG.md", "redlock.example.toml"];
-/// The summary for the registry, which repeats the README.
-const CRATE_README: &str = "crate-readme.md";
+/// The summary for the registry and the index, which repeat the README.
+const REPEATS: [&str; 2] = ["crate-readme.md", "README.md"];
 /// The extensions of the files in `docs/` that are not pictures.
 const TEXT_EXTENSIONS: [&str; 3] = ["md", "yaml", "json"];
 
@@ -37,7 +37,8 @@ fn list_pages() -> Result<String, Box<dyn Error>> {
     for entry in fs::read_dir(Path::new(root).join("docs"))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let extension = name.rsplit('.').next().unwrap_or_default();
-        if TEXT_EXTENSIONS.contains(&extension) && !name.starts_with('.') && name != CRATE_README {
+        let is_page = !name.starts_with('.') && !REPEATS.contains(&&*name);
+        if is_page && TEXT_EXTENSIONS.contains(&extension) {
             pages.push(format!("docs/{name}"));
         }
     }
