@@ -150,6 +150,7 @@ impl Redlock {
     }
 }
 
+/// # Connecting
 impl RedlockBuilder {
     /// Validates the settings and connects; see [`Redlock::connect`].
     ///
