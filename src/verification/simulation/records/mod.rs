@@ -71,8 +71,7 @@ impl<const N: usize> Record<N> {
                             runs.extend(threads.into_iter().map(|it| it.join().unwrap()));
                         });
                         let figures = |column| runs.iter().map(move |run| run[index][column]);
-                        let ranges = std::array::from_fn(|column| format_range(figures(column)));
-                        table += &self.row(label, ranges);
+                        table += &self.row(label, (0..N).map(figures).map(format_range));
                     }
                     _ => {
                         writeln!(moves, "-{}", row.unwrap_or(label)).unwrap();
@@ -95,9 +94,9 @@ impl<const N: usize> Record<N> {
         );
     }
 
-    fn row(&self, label: &str, cells: [String; N]) -> String {
+    fn row(&self, label: &str, cells: impl IntoIterator<Item = String>) -> String {
         let mut row = label.to_owned();
-        for (cell, name) in cells.iter().zip(self.figures) {
+        for (cell, name) in cells.into_iter().zip(self.figures) {
             let width = name.len().max("1000-1000".len());
             write!(row, "  {cell:>width$}").unwrap();
         }
