@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::Coordinator;
-use super::acquire::give_up_error;
 use super::attempt::{LockRequest, TokenLabel};
+use super::denials::give_up_error;
 use crate::protocol::{SleepWatch, WaitMode, WaitTerms};
 use crate::types::{Claim, Moment};
 use crate::wait::Waiter;
@@ -33,7 +33,7 @@ pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct SlowWaitLog<'a> {
     coordinator: &'a Coordinator,
     claim: &'a Claim,
-    began: Moment,
+    terms: WaitTerms,
     stage: Stage,
 }
 
@@ -63,7 +63,7 @@ impl<'a> SlowWaitLog<'a> {
         Self {
             coordinator,
             claim: request.claim,
-            began: terms.began,
+            terms,
             stage,
         }
     }
@@ -95,7 +95,7 @@ impl<'a> SlowWaitLog<'a> {
     /// Awaits `sleeping`, which ends by `until`. Stops early and returns `true` if the call becomes
     /// slow.
     async fn becomes_slow_during(&self, sleeping: impl Future<Output = ()>, until: Moment) -> bool {
-        let slow_at = self.began + SLOW_AFTER;
+        let slow_at = self.terms.began + SLOW_AFTER;
         if self.stage != Stage::NotSlowYet || until <= slow_at {
             sleeping.await;
             return false;
@@ -106,20 +106,25 @@ impl<'a> SlowWaitLog<'a> {
 
     fn handle_slow(&mut self, waiter: &Waiter<'_>) {
         let coordinator = self.coordinator;
-        let Some(repeated) = coordinator.slow_waits.admit(coordinator.nodes.now()) else {
+        let now = coordinator.nodes.now();
+        let Some(repeated) = coordinator.slow_waits.admit(now) else {
             self.stage = Stage::Silent;
             return;
         };
         self.stage = Stage::Logged;
         let resource = self.claim.name();
-        let reason = give_up_error(coordinator, self.claim, waiter);
+        let until_now = WaitTerms {
+            deadline: now,
+            ..self.terms
+        };
+        let reason = give_up_error(coordinator, self.claim, waiter)(&until_now);
         info!(target: TARGET, resource, %reason, repeated, "still waiting for a lock");
     }
 
     pub(super) fn handle_acquired(&self) {
         if self.stage == Stage::Logged {
             let resource = self.claim.name();
-            let elapsed = self.began.until(self.coordinator.nodes.now());
+            let elapsed = self.terms.began.until(self.coordinator.nodes.now());
             info!(target: TARGET, resource, ?elapsed, "acquired after a long wait");
         }
     }
