@@ -77,6 +77,7 @@ impl Drop for PendingStart {
 async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
     let mut heartbeat = Heartbeat::default();
     let mut takeover: Option<Takeover> = None;
+    let mut has_logged_deadlock = false;
     while let Some(coordinator) = client.upgrade() {
         let now = coordinator.nodes.now();
         let Some(mut overdue) = overdue_leases(&coordinator, now) else {
@@ -90,15 +91,24 @@ async fn run_watchdog(client: Weak<Coordinator>, side: Arc<dyn SideRuntime>) {
         if blocked_for > DEADLOCK_TIMEOUT {
             // Look at all leases, because none is overdue right after its renewal.
             let all = coordinator.schedule.leases_due_before(Moment::NEVER);
-            if !all
-                .iter()
-                .flatten()
-                .any(|lease| has_active_holder(lease, now))
-            {
-                stop_watching_deadlocked_runtime(&coordinator, blocked_for);
+            let all = all.unwrap_or_default();
+            let unchecked = all.iter().filter(|lease| !has_active_holder(lease, now));
+            let unchecked = unchecked.count();
+            if unchecked == all.len() {
+                // The client's next lock or renewal starts another watchdog.
+                coordinator
+                    .schedule
+                    .is_watched
+                    .store(false, Ordering::Relaxed);
+                log_deadlock(unchecked, blocked_for);
                 break;
             }
+            if unchecked > 0 && !std::mem::replace(&mut has_logged_deadlock, true) {
+                log_deadlock(unchecked, blocked_for);
+            }
             overdue.retain(|lease| has_active_holder(lease, now));
+        } else {
+            has_logged_deadlock = false;
         }
         let is_late = overdue.iter().any(|lease| lease.is_renewal_overdue(now));
         // Starting a takeover needs a permit. It is held until the next tick, which limits how many
@@ -171,11 +181,8 @@ fn warn_of_blocking(coordinator: &Coordinator, now: Moment) {
     }
 }
 
-/// Stops watching a deadlocked runtime. The client's next lock or renewal starts another watchdog.
-fn stop_watching_deadlocked_runtime(coordinator: &Coordinator, dead_for: Duration) {
-    let schedule = &coordinator.schedule;
-    schedule.is_watched.store(false, Ordering::Relaxed);
-    let locks = schedule.len();
+/// Logs that this many `locks` of a deadlocked runtime are left to expire.
+fn log_deadlock(locks: usize, dead_for: Duration) {
     // Log from a new thread: the runtime is deadlocked, and the watchdog thread must not log.
     let _ = spawn_thread(move || {
         tracing::error!(
