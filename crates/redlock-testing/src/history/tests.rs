@@ -84,15 +84,13 @@ fn times_in_an_impossible_order_are_reported() {
 }
 
 #[test]
-fn timing_violations_can_be_excluded() {
+fn each_kind_of_disorder_is_reported() {
     let sections = [
         held("a", 10, 40, 5),
         held("b", 20, 40, 4),
         requested(5, held("c", 50, 60, 3)),
     ];
     assert_eq!(judge(&sections), "Overlap a b, Requested a b, Ended a c");
-    let left = check(&sections).regardless_of_timing();
-    assert_eq!(summarize(left.violations()), "Requested a b");
 }
 
 #[test]

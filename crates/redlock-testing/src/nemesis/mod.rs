@@ -42,7 +42,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 /// | [`Kill`](Self::Kill) | SIGKILL | `docker kill` | | starting it again |
 /// | [`Restart`](Self::Restart) | SIGKILL, and an immediate start | `docker kill`, and an immediate start | | |
 /// | [`Pause`](Self::Pause) | SIGSTOP | `docker pause` | | resuming it |
-/// | [`Cut`](Self::Cut) | by [`Linked`](super::Linked) | `docker network disconnect` | by `Linked` | reconnecting it |
+/// | [`Cut`](Self::Cut) | by [`Linked`](super::Linked) | by `Linked` | by `Linked` | reconnecting it |
 /// | [`Link`](Self::Link) | by `Linked` | by `Linked` | by `Linked` | making the link healthy again |
 /// | [`ClockStep`](Self::ClockStep) | [adjustable clocks](super::LocalClusterBuilder::adjustable_clocks) | | | |
 /// | [`ClockRate`](Self::ClockRate) | adjustable clocks | | | restoring the normal rate. The accumulated offset remains |
