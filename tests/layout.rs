@@ -216,6 +216,43 @@ fn the_protocol_has_no_shared_state_and_no_io() {
     }
 }
 
+/// Exclusion must not depend on the rules of waiting. The crate's root re-exports them, which would hide
+/// such an import.
+#[test]
+fn the_rules_of_exclusion_use_nothing_of_waiting() {
+    let protocol = source_dir().join("../crates/redlock-proto/src");
+    let root = fs::read_to_string(protocol.join("lib.rs")).unwrap();
+    let exports = root.split(';').filter(|it| it.contains("use wait::"));
+    let exports = exports.flat_map(|it| words(it.rsplit("::").next().unwrap()));
+    let forbidden: BTreeSet<_> = exports.chain(["wait", "*"]).collect();
+    let finds = |code: &str| {
+        let code = code_lines(without_tests(code))
+            .collect::<Vec<_>>()
+            .join(" ");
+        let paths = ["crate::", "super::super::"].map(|root| code.split(root).skip(1));
+        paths.into_iter().flatten().any(|rest| {
+            let count = if rest.starts_with('{') { usize::MAX } else { 1 };
+            let path = rest.split(';').next().unwrap();
+            words(path).take(count).any(|word| forbidden.contains(word))
+        })
+    };
+    assert!(finds("use crate::{types::{Ttl}, WaitStep};") && finds("crate::wait::head::X"));
+    for module in ["lease", "votes", "eligibility", "types"] {
+        let mut files = sources(&protocol.join(module));
+        files.retain(|file| !file.to_string_lossy().ends_with("tests.rs"));
+        for file in files {
+            let code = fs::read_to_string(&file).unwrap();
+            assert!(!finds(&code), "{}", file.display());
+        }
+    }
+}
+
+/// The identifiers and globs of a path or a list of paths.
+fn words(code: &str) -> impl Iterator<Item = &str> {
+    let words = code.split(|c: char| !c.is_alphanumeric() && !"_*".contains(c));
+    words.filter(|word| !word.is_empty())
+}
+
 #[test]
 fn import_scanner_finds_crate_paths_and_ignores_comments() {
     assert_eq!(
