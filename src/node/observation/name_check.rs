@@ -7,13 +7,13 @@
 use std::future::pending;
 use std::net::IpAddr;
 
-use super::connection::{Pipeline, parse_wall_micros, read_time};
-use super::dial::Dialer;
 use super::established_connection::Link;
 use super::server_facts::{self, ConfigAccess, NodeFacts};
 use super::stored_record::{self, StoredRecord};
-use super::transport::{NamedPeer, Tcp};
 use crate::error::NodeFailure;
+use crate::node::connection::{Pipeline, parse_wall_micros, read_time};
+use crate::node::dial::Dialer;
+use crate::node::transport::{NamedPeer, Tcp};
 use crate::protocol::{NameAction, NameEvent, UsedServer};
 use crate::types::Login;
 
@@ -24,7 +24,7 @@ const IDENTIFY_FACTOR: u32 = 4;
 impl Dialer {
     /// Waits until the host name of `link` leads to another master that this connection should
     /// follow, and returns that as a failure.
-    pub(super) async fn wait_until_name_moves(
+    pub(in crate::node) async fn wait_until_name_moves(
         &self,
         link: &Link,
         peer: Option<NamedPeer>,

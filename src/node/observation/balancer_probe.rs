@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 
-use super::commands::RECORD_KEY;
-use super::connection::{Pipeline, ReplyShape, Request, read_time};
-use super::dial::Dialer;
-use super::lock_multiplexer::Multiplexer;
+use crate::node::commands::RECORD_KEY;
+use crate::node::connection::{Pipeline, ReplyShape, Request, read_time};
+use crate::node::dial::Dialer;
+use crate::node::lock_multiplexer::Multiplexer;
 use crate::protocol::{ProbePlan, ProbeResult};
 use crate::types::{Login, Moment, internal_key};
 
@@ -42,7 +42,7 @@ impl Dialer {
     /// Probe connections may be refused or hang, so they have a timeout. The timeout grows with the
     /// time since `began`, when `mux` was opened, because a busy server is equally slow for
     /// every connection.
-    pub(super) async fn probe(
+    pub(in crate::node) async fn probe(
         &self,
         plan: ProbePlan,
         login: &Login,

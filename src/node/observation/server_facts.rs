@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::classify_errors;
-use super::commands::command::CompareAndDelete;
-use super::connection::{self, CLUSTER_MODE, Info, MODE_FIELDS, Pipeline, ReplyShape, Request};
-use super::transport::MasterSelection;
 use crate::error::NodeFailure;
+use crate::node::classify_errors;
+use crate::node::commands::command::CompareAndDelete;
+use crate::node::connection::{
+    self, CLUSTER_MODE, Info, MODE_FIELDS, Pipeline, ReplyShape, Request,
+};
+use crate::node::transport::MasterSelection;
 use crate::protocol::{Durability, ProcessId, ServerIdentity, SlotState, StorageFacts};
 use crate::types::Persistence;
 
@@ -101,33 +103,33 @@ pub struct NodeFacts {
     pub(crate) replies_before_fsync: bool,
     has_append_only_file: bool,
     append_fsync: Option<String>,
-    pub(super) config_access: ConfigAccess,
+    pub(in crate::node) config_access: ConfigAccess,
     /// The server's `master_replid`. A promotion changes it, but so do other events.
     replication_id: String,
     /// Whether the server has been a replica, as far as its replication state shows.
     was_replica: bool,
     replicas: u64,
     /// The number of scripts in the server's script cache; `None` if the server does not report it.
-    pub(super) cached_scripts: Option<u64>,
+    pub(in crate::node) cached_scripts: Option<u64>,
     is_rewriting: bool,
     was_rewritten: bool,
     has_replay_errors: bool,
     /// The number of keys evicted since the server process started.
     evicted_keys: Option<u64>,
     /// The result of the permission check in the handshake.
-    pub(super) missing_commands: Vec<String>,
+    pub(in crate::node) missing_commands: Vec<String>,
     /// Whether our user was known to have the optional permission for `GETRANGE` at the handshake.
-    pub(super) permits_getrange: bool,
+    pub(in crate::node) permits_getrange: bool,
     /// Whether the handshake has found that the protocol or the server rules out notifications.
     pub(crate) lacks_notifications: bool,
 }
 
 /// The reason why a node cannot be used, with its facts if they are known.
 #[derive(Clone, Debug)]
-pub(super) struct UnusableNode {
-    pub(super) failure: NodeFailure,
+pub(in crate::node) struct UnusableNode {
+    pub(in crate::node) failure: NodeFailure,
     /// The facts about the node, if the connection got that far.
-    pub(super) facts: Option<Arc<NodeFacts>>,
+    pub(in crate::node) facts: Option<Arc<NodeFacts>>,
 }
 
 impl From<NodeFailure> for UnusableNode {
@@ -142,14 +144,14 @@ impl From<NodeFailure> for UnusableNode {
 /// Whether a connection may read the [`DURABILITY_OPTIONS`]. After one refusal the connection does
 /// not ask again, because each refused command adds to the server's `ACL LOG` and error counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ConfigAccess {
+pub(in crate::node) enum ConfigAccess {
     Allowed,
     Refused,
 }
 
 /// Adds the requests for all facts to `pipeline`, and returns their number. Pass the replies to
 /// [`NodeFacts::parse`].
-pub(super) fn add_requests(pipeline: &mut Pipeline, access: ConfigAccess) -> usize {
+pub(in crate::node) fn add_requests(pipeline: &mut Pipeline, access: ConfigAccess) -> usize {
     // Request the default sections of `INFO`: several named sections in one call need Redis 7, and
     // one call per section costs more.
     pipeline.push(&Request::new("INFO", ReplyShape::Text));
@@ -243,7 +245,7 @@ fn detect_persistence(info: &Info<'_>, options: &HashMap<String, String>) -> Per
     }
 }
 
-pub(super) fn not_standalone_failure(mode: &str) -> NodeFailure {
+pub(in crate::node) fn not_standalone_failure(mode: &str) -> NodeFailure {
     NodeFailure::NotStandalone {
         mode: mode.to_owned(),
     }
@@ -255,7 +257,7 @@ impl NodeFacts {
     /// # Errors
     ///
     /// The node refuses `INFO`, or its reply is not that of a supported Redis server.
-    pub(super) fn parse(replies: Vec<Value>) -> Result<Self, NodeFailure> {
+    pub(in crate::node) fn parse(replies: Vec<Value>) -> Result<Self, NodeFailure> {
         let mut replies = replies.into_iter();
         let reply = replies.next().unwrap_or(Value::Nil);
         let reply = reply
@@ -316,12 +318,12 @@ impl NodeFacts {
 
     /// The failure with which the server refuses new locks, if its memory is full. Such a server
     /// still renews and releases locks, so it keeps its vote.
-    pub(super) fn memory_failure(&self) -> Option<NodeFailure> {
+    pub(in crate::node) fn memory_failure(&self) -> Option<NodeFailure> {
         self.is_memory_full.then_some(NodeFailure::OutOfMemory)
     }
 
     /// Checks that the server's mode, role and version allow it to vote.
-    pub(super) fn check_can_vote(&self) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn check_can_vote(&self) -> Result<(), NodeFailure> {
         match self.mode.as_deref() {
             Some(STANDALONE | CLUSTER_MODE) => {}
             Some(mode) => return Err(not_standalone_failure(mode)),
@@ -349,7 +351,7 @@ impl NodeFacts {
         Ok(())
     }
 
-    pub(super) fn identity(&self) -> Option<ServerIdentity> {
+    pub(in crate::node) fn identity(&self) -> Option<ServerIdentity> {
         self.missing_facts.is_none().then(|| ServerIdentity {
             process: ProcessId::new(&self.run_id),
             replication_id: self.replication_id.clone(),
@@ -357,7 +359,7 @@ impl NodeFacts {
         })
     }
 
-    pub(super) fn reported_uptime(&self) -> Option<Duration> {
+    pub(in crate::node) fn reported_uptime(&self) -> Option<Duration> {
         self.uptime
     }
 
@@ -377,7 +379,7 @@ impl NodeFacts {
     }
 
     /// `slot` is the state of our hash slot, if the server is a cluster member.
-    pub(super) fn storage(
+    pub(in crate::node) fn storage(
         &self,
         selection: MasterSelection,
         slot: Option<SlotState>,
@@ -474,7 +476,7 @@ impl NodeFacts {
     }
 
     /// The command with which this server can delete a key only if it has a given value.
-    pub(super) fn supported_delete_command(&self) -> CompareAndDelete {
+    pub(in crate::node) fn supported_delete_command(&self) -> CompareAndDelete {
         match (self.software.as_str(), parse_version(&self.version)) {
             ("Valkey", (9.., ..)) => CompareAndDelete::Delifeq,
             ("Redis", version) if version >= (8, 4, 0) => CompareAndDelete::Delex,
@@ -484,7 +486,7 @@ impl NodeFacts {
 
     /// Whether values can be read with `GETRANGE`. A server without an identity may only imitate
     /// the check of that permission.
-    pub(super) fn can_use_getrange(&self) -> bool {
+    pub(in crate::node) fn can_use_getrange(&self) -> bool {
         self.permits_getrange && self.missing_facts.is_none()
     }
 
@@ -492,7 +494,7 @@ impl NodeFacts {
     /// publish such a message when a release notifies a waiter in the same process. Valkey up to
     /// 9.0.5 has this bug when it uses I/O threads. Valkey up to 9.1.1 has it for names of more
     /// than 16 KB (valkey-io/valkey#4231).
-    pub(super) fn may_corrupt_own_messages(&self) -> bool {
+    pub(in crate::node) fn may_corrupt_own_messages(&self) -> bool {
         self.software == "Valkey"
             && matches!(parse_version(&self.version), (9, 0, ..=5) | (9, 1, ..=1))
     }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use redis::Value;
 
-use super::classify_errors;
-use super::commands::RECORD_KEY;
-use super::commands::command::{Command, Replies};
-use super::commands::script_call::ScriptCall;
-use super::commands::scripts::{DECLARE, WRITE_RECORD};
-use super::connection::{self, ReplyShape, Request};
-use super::lock_multiplexer::Multiplexer;
 use crate::error::NodeFailure;
+use crate::node::classify_errors;
+use crate::node::commands::RECORD_KEY;
+use crate::node::commands::command::{Command, Replies};
+use crate::node::commands::script_call::ScriptCall;
+use crate::node::commands::scripts::{DECLARE, WRITE_RECORD};
+use crate::node::connection::{self, ReplyShape, Request};
+use crate::node::lock_multiplexer::Multiplexer;
 use crate::protocol::record_codec::{
     EncodedFields, decode_record, diff_fields, encode_record, field_value, is_known_optional_field,
 };
@@ -22,24 +22,24 @@ use crate::types::internal_key;
 
 /// A record as it was read from a node, with the version that a compare-and-set needs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct StoredRecord {
+pub(in crate::node) struct StoredRecord {
     /// The record's `id` and `sequence` fields; empty strings if the hash lacks them.
     version: [String; 2],
     /// The parsed node record; `None` if the hash is absent or lacks a required field. An
     /// incomplete record is no evidence of the node's history.
-    pub(super) record: Option<Arc<NodeRecord>>,
+    pub(in crate::node) record: Option<Arc<NodeRecord>>,
     /// Whether an operator has declared the node new. Can be true before a record exists.
-    pub(super) is_declared: bool,
+    pub(in crate::node) is_declared: bool,
     /// The leftover fields of an incomplete record, which the next write replaces.
     leftover_fields: EncodedFields,
 }
 
-pub(super) fn read_request() -> Request {
+pub(in crate::node) fn read_request() -> Request {
     Request::new("HGETALL", ReplyShape::Map).arg(internal_key(RECORD_KEY))
 }
 
 impl StoredRecord {
-    pub(super) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
+    pub(in crate::node) fn parse(reply: &Value) -> Result<Self, NodeFailure> {
         let fields = extract_fields(connection::check_reply(reply)?);
         let fields = fields.ok_or_else(|| classify_errors::unexpected_reply("HGETALL", reply))?;
         let version = ["id", "sequence"]
@@ -79,7 +79,7 @@ fn extract_fields(reply: &Value) -> Option<Vec<(&str, &str)>> {
 
 /// The result of a compare-and-set of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WriteOutcome {
+pub(in crate::node) enum WriteOutcome {
     Written,
     /// Another client has changed the record since it was read, so nothing was written.
     Outdated,
@@ -87,7 +87,7 @@ pub(super) enum WriteOutcome {
 
 impl StoredRecord {
     /// Writes `record`, unless the stored record has changed since it was read.
-    pub(super) async fn write_if_unchanged(
+    pub(in crate::node) async fn write_if_unchanged(
         &self,
         record: &NodeRecord,
         mux: &Multiplexer,
@@ -116,7 +116,7 @@ impl StoredRecord {
 
 /// Applies `change` to the node's record, retrying on conflicts. Does nothing if the node has no
 /// record.
-pub(super) async fn update_record(
+pub(in crate::node) async fn update_record(
     mux: &Multiplexer,
     change: impl Fn(&NodeRecord) -> NodeRecord,
 ) -> Result<(), NodeFailure> {
@@ -134,7 +134,7 @@ pub(super) async fn update_record(
     Err(too_many_conflicts_failure())
 }
 
-pub(super) fn too_many_conflicts_failure() -> NodeFailure {
+pub(in crate::node) fn too_many_conflicts_failure() -> NodeFailure {
     classify_errors::unexpected("other clients keep changing the node's record")
 }
 

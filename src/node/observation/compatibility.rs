@@ -4,10 +4,10 @@
 
 use redis::Value;
 
-use super::commands::scripts::COMPATIBILITY;
-use super::connection::{self, ReplyShape, Request, classify_errors};
-use super::lock_multiplexer::Multiplexer;
 use crate::error::NodeFailure;
+use crate::node::commands::scripts::COMPATIBILITY;
+use crate::node::connection::{self, ReplyShape, Request, classify_errors};
+use crate::node::lock_multiplexer::Multiplexer;
 use crate::types::internal_key;
 
 /// The scratch keys of the test. Like a lock and its queue, they have different hash slots, except
@@ -24,7 +24,7 @@ const SHARDED: &str = "the database has several shards, and refuses scripts whos
 /// # Errors
 ///
 /// The reason why the server must not vote, or the failure of a request.
-pub(super) async fn check(mux: &Multiplexer) -> Result<(), NodeFailure> {
+pub(in crate::node) async fn check(mux: &Multiplexer) -> Result<(), NodeFailure> {
     if is_active_active(mux).await? {
         return Err(classify_errors::refused(ACTIVE_ACTIVE));
     }

@@ -10,30 +10,30 @@ use futures::future::join4;
 use redis::{ProtocolVersion, Value};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ConnectionRole;
-use super::commands::command::CompareAndDelete;
-use super::commands::scripts::mark_server_as_used;
-use super::connection::classify_errors;
-use super::dial::{ConnectStep, Dialer, LoggedInConnection};
 use super::established_connection::Link;
-use super::lock_multiplexer::Multiplexer;
 use super::observe::{close_refusal, observe_first};
-use super::reconnect::HandshakeTimeout;
 use super::server_facts::{NodeFacts, UnusableNode};
-use super::transport::NamedPeer;
 use crate::error::NodeFailure;
+use crate::node::ConnectionRole;
+use crate::node::commands::command::CompareAndDelete;
+use crate::node::commands::scripts::mark_server_as_used;
+use crate::node::connection::classify_errors;
+use crate::node::dial::{ConnectStep, Dialer, LoggedInConnection};
+use crate::node::lock_multiplexer::Multiplexer;
+use crate::node::reconnect::HandshakeTimeout;
+use crate::node::transport::NamedPeer;
 use crate::protocol::{Action, CloseReason, Event};
 use crate::types::{Epoch, Login, Moment, Subscription};
 
 /// A live connection as its supervisor owns it: the shared link and the driver task.
-pub(super) struct Connection {
-    pub(super) link: Arc<Link>,
+pub(in crate::node) struct Connection {
+    pub(in crate::node) link: Arc<Link>,
     /// The task that reads and writes the stream. Dropping this handle closes the stream.
-    pub(super) driver: AbortOnDropHandle<()>,
+    pub(in crate::node) driver: AbortOnDropHandle<()>,
     /// When the credentials of the login expire.
-    pub(super) credentials_expiry: Option<SystemTime>,
+    pub(in crate::node) credentials_expiry: Option<SystemTime>,
     /// The server, if it was reached through a host name.
-    pub(super) peer: Option<NamedPeer>,
+    pub(in crate::node) peer: Option<NamedPeer>,
 }
 
 impl Dialer {
@@ -43,7 +43,7 @@ impl Dialer {
     /// # Errors
     ///
     /// The reason why the node cannot be used.
-    pub(super) async fn open_connection(
+    pub(in crate::node) async fn open_connection(
         &self,
         login: &Login,
         epoch: Epoch,

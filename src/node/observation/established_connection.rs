@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::commands::command::Command;
-use super::commands::inspect::{FoundKey, KeySnapshot, ValueRead, truncate_value};
-use super::lock_multiplexer::Multiplexer;
 use super::server_facts::NodeFacts;
-use super::transport::Certificate;
-use super::{NodeContext, stored_record};
+use super::stored_record;
 use crate::error::NodeFailure;
+use crate::node::NodeContext;
+use crate::node::commands::command::Command;
+use crate::node::commands::inspect::{FoundKey, KeySnapshot, ValueRead, truncate_value};
+use crate::node::lock_multiplexer::Multiplexer;
+use crate::node::transport::Certificate;
 use crate::protocol::{NodeRecord, ProcessId};
 use crate::types::{Epoch, Subscription};
 
@@ -26,17 +27,17 @@ const SUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_mins(1);
 pub(crate) struct Link {
     pub(crate) mux: Multiplexer,
     pub(crate) epoch: Epoch,
-    pub(super) process: ProcessId,
-    pub(super) facts: Arc<NodeFacts>,
+    pub(in crate::node) process: ProcessId,
+    pub(in crate::node) facts: Arc<NodeFacts>,
     /// The host and port of the server, if it was found by discovery.
     pub(crate) discovered_address: Option<String>,
     pub(crate) certificates: Vec<Certificate>,
     /// Whether this connection supports notifications, provided that the server permits the
     /// subscription.
     pub(crate) can_subscribe: bool,
-    pub(super) is_subscribed: AtomicBool,
+    pub(in crate::node) is_subscribed: AtomicBool,
     /// Whether values are read with `GETRANGE` instead of `GET`.
-    pub(super) uses_getrange: AtomicBool,
+    pub(in crate::node) uses_getrange: AtomicBool,
 }
 
 impl Link {
@@ -61,7 +62,7 @@ impl Link {
 
     /// Retries a failed subscription with backoff: a missing permission may be granted later, and
     /// full memory may be freed. Never returns.
-    pub(super) async fn retry_subscription(&self, context: &NodeContext) -> ! {
+    pub(in crate::node) async fn retry_subscription(&self, context: &NodeContext) -> ! {
         let mut pause = SUBSCRIBE_BACKOFF_MIN;
         while self.can_subscribe && self.subscription() == Subscription::Absent {
             tokio::time::sleep(pause).await;

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use futures::stream::{Stream, unfold};
 use redis::{RedisError, Value};
 
-use super::commands::ABSENT_KEY;
-use super::commands::dialect::Dialect;
-use super::commands::scripts::PERMISSIONS;
-use super::connection::{self, Pipeline, ReplyShape, Request, parse_wall_micros, read_time};
+use super::compatibility;
 use super::established_connection::Link;
-use super::lock_multiplexer::Multiplexer;
 use super::server_facts::{self, ConfigAccess, NodeFacts, UnusableNode};
 use super::stored_record::{self, StoredRecord, WriteOutcome};
-use super::transport::MasterSelection;
-use super::{NodeContext, classify_errors, compatibility};
 use crate::error::NodeFailure;
+use crate::node::commands::ABSENT_KEY;
+use crate::node::commands::dialect::Dialect;
+use crate::node::commands::scripts::PERMISSIONS;
+use crate::node::connection::{self, Pipeline, ReplyShape, Request, parse_wall_micros, read_time};
+use crate::node::lock_multiplexer::Multiplexer;
+use crate::node::transport::MasterSelection;
+use crate::node::{NodeContext, classify_errors};
 use crate::protocol::{
     Action, ClockReading, CloseReason, Event, NodeRecord, ProbePlan, ProcessId, ServerReport,
     SlotState,
@@ -71,7 +72,7 @@ impl<T: Into<UnusableNode>> From<T> for StepFailure {
 /// # Errors
 ///
 /// The reason why the node has no vote.
-pub(super) async fn observe_first(
+pub(in crate::node) async fn observe_first(
     context: &NodeContext,
     mux: &Multiplexer,
     epoch: Epoch,
@@ -86,7 +87,7 @@ pub(super) async fn observe_first(
 }
 
 /// Observes the node whenever that is due, and yields the [result](Observer::observe_next) each time.
-pub(super) fn observe_periodically<'a>(
+pub(in crate::node) fn observe_periodically<'a>(
     link: &'a Link,
     context: &'a NodeContext,
 ) -> impl Stream<Item = Result<Option<NodeFailure>, UnusableNode>> {
@@ -283,7 +284,7 @@ impl<'a> Observer<'a> {
 }
 
 /// Describes why the state machine closes a connection. `facts` are the server's latest facts.
-pub(super) fn close_refusal(
+pub(in crate::node) fn close_refusal(
     context: &NodeContext,
     reason: CloseReason,
     facts: Option<Arc<NodeFacts>>,
