@@ -60,8 +60,13 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "acquire",
+        &["config", "error", "lease", "protocol", "types", "wait"],
+    ),
+    (
         "tries",
         &[
+            "acquire",
             "error",
             "group",
             "lease",
@@ -77,7 +82,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "lock",
         &[
-            "config", "counters", "error", "lease", "protocol", "tries", "types",
+            "acquire", "config", "counters", "error", "lease", "protocol", "tries", "types",
         ],
     ),
 ];

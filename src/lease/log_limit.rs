@@ -6,7 +6,7 @@ use crate::types::Moment;
 use crate::types::sync::Mutex;
 
 /// A rate limiter for one kind of event. By default, it admits one event per minute.
-pub(super) struct LogLimiter {
+pub(crate) struct LogLimiter {
     interval: Duration,
     latest: Mutex<Option<LoggedEvent>>,
 }
@@ -30,13 +30,13 @@ impl LogLimiter {
     }
 
     /// Whether the caller should log its event now.
-    pub(super) fn should_log(&self, now: Moment) -> bool {
+    pub(crate) fn should_log(&self, now: Moment) -> bool {
         self.admit(now).is_some()
     }
 
     /// Admits at most one event per interval, and returns the number of events that were suppressed
     /// since the previous one. Returns `None` if this event is suppressed too.
-    pub(super) fn admit(&self, now: Moment) -> Option<u64> {
+    pub(crate) fn admit(&self, now: Moment) -> Option<u64> {
         let mut latest = self.latest.lock();
         if let Some(latest) = &mut *latest
             && latest.at.until(now) < self.interval

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use crate::acquire::wait_and_acquire;
 use crate::error::{LockError, NodeFailure, NodeVote};
 use crate::lease::{
     AttemptFailure, Coordinator, ImmediateRetry, LockRequest, SharedLease, TokenLabel, attempt,
-    register_lease, wait_and_acquire,
+    register_lease,
 };
 use crate::protocol::{
     Attempt, DealEnd, TryAttempt, TryFailure, TryRoute, Vote, WaitMode, WaitReason,
@@ -62,7 +63,7 @@ pub(super) async fn ask_dealer(
 ///
 /// # Cancel safety
 ///
-/// Cancel safe, in the same way as [`lock`](crate::lease::lock).
+/// Cancel safe, in the same way as [`lock`](crate::acquire::lock).
 pub(super) async fn try_once(
     coordinator: &Arc<Coordinator>,
     request: &LockRequest<'_>,

@@ -48,7 +48,7 @@ impl Place {
         })
     }
 
-    /// Waits as `lease/acquire.rs` does. Each pause stands for the time until a node replies.
+    /// Waits as `acquire/mod.rs` does. Each pause stands for the time until a node replies.
     async fn lock(&self) -> Waited {
         let nodes = &self.coordinator.nodes;
         let terms = WaitTerms {

@@ -1,23 +1,28 @@
 //! The acquire loop: waits for a lock by executing the steps that `WaiterState` returns.
 
+mod slow_wait;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::{Instrument as _, warn};
 
-use super::attempt::{LockRequest, TokenLabel, attempt};
-use super::denials::{AttemptFailure, give_up_error, is_permanent, resource_to_wait_for};
-use super::shared_lease::SharedLease;
-use super::slow_wait::SlowWaitLog;
-use super::{Coordinator, renewer};
 use crate::config::Settings;
 use crate::error::{LockError, NodeFailure};
+use crate::lease::{
+    AttemptFailure, Coordinator, LockRequest, SharedLease, TokenLabel, attempt, is_permanent,
+    refusal_error, register_lease, resource_to_wait_for,
+};
 use crate::protocol::{
     RetryableFailure, SleepWatch, Strategy, TryFailure, WaitMode, WaitStep, WaitTerms,
 };
 use crate::types::Claim;
 use crate::wait::Waiter;
+use slow_wait::SlowWaitLog;
+
+/// The target of this module's events. Users and the `redlock` command filter by it.
+const TARGET: &str = "redlock_quorum::lease::acquire";
 
 /// Waits until the lock is acquired, for at most `max_wait`.
 ///
@@ -45,13 +50,13 @@ pub(crate) async fn record_wait(
     acquiring: impl Future<Output = Result<Arc<SharedLease>, LockError>>,
 ) -> Result<Arc<SharedLease>, LockError> {
     let started = coordinator.nodes.now();
-    let span = tracing::debug_span!("lock", resource = request.claim.name());
+    let span = tracing::debug_span!(target: TARGET, "lock", resource = request.claim.name());
     let kind = request.kind.map(Arc::as_ref);
     let mut waited = coordinator.nodes.counters.start_wait_timer(kind);
     let held = acquiring.instrument(span.clone()).await;
     waited.set_outcome(&held);
     let _entered = span.enter();
-    tracing::debug!(elapsed = ?started.until(coordinator.nodes.now()), locked = held.is_ok(), "waited");
+    tracing::debug!(target: TARGET, elapsed = ?started.until(coordinator.nodes.now()), locked = held.is_ok(), "waited");
     held
 }
 
@@ -81,7 +86,7 @@ pub(crate) async fn wait_and_acquire(
             WaitStep::Attempt(how) => match attempt(coordinator, request, how, &mut |_| true).await
             {
                 Ok(lease) => {
-                    renewer::register_lease(&lease, request.hold_options, request.cutoff)?;
+                    register_lease(&lease, request.hold_options, request.cutoff)?;
                     waiter.handle_acquired();
                     slow_log.handle_acquired();
                     return Ok(lease);
@@ -139,6 +144,27 @@ pub(crate) async fn wait_and_acquire(
     }
 }
 
+/// Notes why `waiter` has no lock. The result builds the error at the end of the wait, which the waiter
+/// need not outlast. Only then is it known whether the nodes have stalled that wait.
+fn give_up_error<'a>(
+    coordinator: &'a Coordinator,
+    claim: &'a Claim,
+    waiter: &Waiter<'_>,
+) -> impl FnOnce(&WaitTerms) -> LockError + use<'a> {
+    let resource = waiter.awaited_resource();
+    let known = refusal_error(coordinator, claim, resource, waiter.give_up_reason());
+    let knows_cause = waiter.knows_cause();
+    move |terms| {
+        if knows_cause {
+            return known;
+        }
+        coordinator
+            .queues
+            .stall_error(claim, terms)
+            .unwrap_or(known)
+    }
+}
+
 /// Classifies a retryable error for the wait state machine.
 fn classify_failure(claim: &Claim, error: &LockError, settings: &Settings) -> RetryableFailure {
     if let LockError::Contended { votes, .. } = error {
@@ -174,7 +200,7 @@ fn warn_of_failing_candidate(coordinator: &Coordinator, error: &LockError) {
         && coordinator.candidate_warning.should_log(nodes.now())
     {
         let advice = votes.advice().join(" ");
-        warn!(%error, "this candidate's attempts are failing ({error}). {advice}");
+        warn!(target: TARGET, %error, "this candidate's attempts are failing ({error}). {advice}");
     }
 }
 
@@ -196,7 +222,7 @@ fn warn_of_quarantine(coordinator: &Coordinator, error: &LockError, wait_left: D
         let nodes = nodes.collect::<Vec<_>>().join("; ");
         let advice = votes.advice().join(" ");
         let seconds = left.as_secs_f64();
-        warn!(%error, "waiting another {seconds:.1} s for nodes in quarantine ({nodes}). {advice}");
+        warn!(target: TARGET, %error, "waiting another {seconds:.1} s for nodes in quarantine ({nodes}). {advice}");
     }
 }
 

@@ -10,9 +10,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::Coordinator;
-use super::attempt::{LockRequest, TokenLabel};
-use super::denials::give_up_error;
+use super::give_up_error;
+use crate::lease::{Coordinator, LockRequest, TokenLabel};
 use crate::protocol::{SleepWatch, WaitMode, WaitTerms};
 use crate::types::{Claim, Moment};
 use crate::wait::Waiter;
@@ -25,9 +24,6 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest `max_wait` of a call that is logged. A caller that allows more expects to wait.
 const LOGGED_MAX_WAIT: Duration = Duration::from_mins(1);
-
-/// A client logs one slow call in this time, because one crashed holder makes hundreds slow.
-pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sleeps on behalf of one call, and logs the call if it becomes slow.
 pub(super) struct SlowWaitLog<'a> {
