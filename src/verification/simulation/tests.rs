@@ -1,11 +1,13 @@
 //! The entry points of the simulation, for `make test` and `make sim`.
 
-use super::membership::NodeLists;
-use super::outcome::Outcome;
-use super::shrink::{ShrunkFailure, shrink};
-use super::summary::run_seeds_until_failure;
-use super::workload::STRANDED_BURSTS;
-use super::{FaultSelection, RunConfig, fair_turns, membership_rng, refusal_sweep, run_seed};
+use super::rig::membership::NodeLists;
+use super::rig::outcome::Outcome;
+use super::rig::shrink::{ShrunkFailure, shrink};
+use super::rig::summary::run_seeds_until_failure;
+use super::rig::workload::STRANDED_BURSTS;
+use super::scenarios::fair_turns;
+use super::scenarios::refusal_sweep;
+use super::{FaultSelection, RunConfig, membership_rng, run_seed};
 use crate::verification::planted::{self, Fault};
 use crate::verification::search_size;
 

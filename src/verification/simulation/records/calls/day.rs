@@ -10,9 +10,9 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use super::work::{Ending, HELD, Work};
-use crate::verification::simulation::fleet_scenarios::Fleet;
-use crate::verification::simulation::locks::LockKind;
-use crate::verification::simulation::open_load::{Call, SECOND, Service, count_lost};
+use crate::verification::simulation::rig::fleet::Fleet;
+use crate::verification::simulation::rig::locks::LockKind;
+use crate::verification::simulation::rig::open_load::{Call, SECOND, Service, count_lost};
 
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 /// When the fault happens. A day that has ended by then omits the second time.

@@ -13,7 +13,7 @@ use super::work::Work::{
     self, AnyMutex, AnyPair, AnySemaphore, Extend, Job, Leave, Lock, OneMutex, OneReader,
     OneSemaphore, Token, WithHeld,
 };
-use crate::verification::simulation::locks::LockKind::{
+use crate::verification::simulation::rig::locks::LockKind::{
     Leader, Multi, Mutex, Permit, Reader, Writer,
 };
 

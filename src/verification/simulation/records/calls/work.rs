@@ -9,9 +9,9 @@ use tokio::time::sleep;
 
 use super::day::MILLISECOND;
 use crate::types::Env as _;
-use crate::verification::simulation::locks::LockKind;
-use crate::verification::simulation::open_load::{Call, SECOND, Service};
-use crate::verification::simulation::site_scenarios::names_queued_on;
+use crate::verification::simulation::rig::locks::LockKind;
+use crate::verification::simulation::rig::open_load::{Call, SECOND, Service};
+use crate::verification::simulation::rig::placement::names_queued_on;
 use crate::{ExtendError, Guard, LockError, Released, TickOutcome, TokenLock};
 
 /// A lock that stays held all day. It sorts before the callers' locks, so it is waited for first.

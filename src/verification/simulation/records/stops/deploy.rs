@@ -21,8 +21,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::verification::simulation::clock::{ClientEnv, TrueTime};
-use crate::verification::simulation::fleet_scenarios::{Fleet, NODES};
+use crate::verification::simulation::rig::clock::{ClientEnv, TrueTime};
+use crate::verification::simulation::rig::fleet::{Fleet, NODES};
 use crate::{Campaign, Drained, Leadership, LockError, Redlock, Role};
 
 const SECOND: Duration = Duration::from_secs(1);
