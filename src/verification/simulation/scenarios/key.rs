@@ -54,13 +54,15 @@ fn pattern_of(key: &str) -> String {
 
 async fn use_all_lock_types(service: &Service) {
     let [one, other] = [0, 1].map(|client| &service.clients[client].redlock);
+    // Only a semaphore with several permits counts its waiters.
+    let _first_permit = one.permit("KEY", 2).await.unwrap();
     // The holder, and the calls that meet it.
     let contests: [(Call, Call); 5] = [
         (|it| it.lock("KEY"), |it| it.lock("KEY")),
         (|it| it.lock("KEY"), |it| it.lock_shared("KEY")),
         (|it| it.lock_shared("KEY"), |it| it.lock("KEY")),
         (|it| it.lock("KEY2"), |it| it.lock_all(["KEY", "KEY2"])),
-        (|it| it.permit("KEY", 1), |it| it.permit("KEY", 1)),
+        (|it| it.permit("KEY", 2), |it| it.permit("KEY", 2)),
     ];
     for (hold, call) in contests {
         let tries = async || {
@@ -70,12 +72,22 @@ async fn use_all_lock_types(service: &Service) {
         };
         let held = hold(one).await.unwrap();
         tries().await;
-        join_all((0..3).map(|_| call(other).max_wait(SECOND / 10))).await;
+        // A client reports its further waiters with its first poll.
+        join_all((0..3).map(|_| call(other).max_wait(SECOND * 3 / 2))).await;
         // Each of these callers has an intent of its own, so that writers form a crowd.
         let retry = crate::Retry::fixed(3, SECOND / 10);
         join_all((0..40).map(|_| call(other).retry(retry))).await;
         held.finish().await.unwrap();
         tries().await;
+    }
+    // A reader checks a lock that only its queue node shows as held.
+    for server in service.fleet.network.servers() {
+        let writer = one.lock("KEY").await.unwrap();
+        other.try_lock_shared("KEY").await.unwrap_err();
+        writer.finish().await.unwrap();
+        sleep(SECOND / 10).await;
+        server.execute(&["SET", "KEY", "stale", "PX", "100"]);
+        drop(other.try_lock_shared("KEY").await);
     }
     let leader = one.election("KEY").unwrap().campaign().await.unwrap();
     leader.finish().await.unwrap();
