@@ -121,3 +121,30 @@ fn excess_over(more: i64, than: i64) -> Duration {
 fn saturate_to_i64(nanos: i128) -> i64 {
     i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Moment;
+
+    #[test]
+    fn an_offset_beyond_the_range_of_its_fields_keeps_its_sign() {
+        let [early, late] = [0, u64::MAX].map(|clock| ClockReading::at(Moment::default(), clock));
+        assert_eq!(ClockOffset::between(late, early).least, i64::MAX);
+        assert_eq!(ClockOffset::between(early, late).most, i64::MIN);
+    }
+
+    /// The offset was measured at 100 s on the node's clock, and at 90 s on the peer's.
+    #[test]
+    fn an_offset_is_dated_back_only_if_it_leads_the_peers_clock_by_more_than_the_margin() {
+        for (peer_now, at) in [(88_000_000, 100_000_000), (87_999_999, 97_999_999)] {
+            let mut offset = ClockOffset {
+                at: 100_000_000,
+                least: 10_000_000,
+                most: 10_000_000,
+            };
+            offset.clamp_to_peer_clock(peer_now);
+            assert_eq!(offset.at, at);
+        }
+    }
+}

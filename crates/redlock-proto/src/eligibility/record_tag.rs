@@ -24,3 +24,20 @@ impl RecordTag {
         Self(hash.cast_signed() | i64::MIN)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn similar_ids_and_the_empty_id_have_different_negative_tags() {
+        let ids = (0..1000)
+            .map(|id| format!("{id:016x}"))
+            .chain([String::new()]);
+        let tags: HashSet<_> = ids.map(|id| RecordTag::of(id.as_bytes())).collect();
+        assert_eq!(tags.len(), 1001);
+        assert!(tags.iter().all(|tag| tag.0 < 0));
+    }
+}

@@ -74,7 +74,8 @@ mod tests {
             (10_000, 0.01, 250, 5_000, 1_700),
             (10_000, 0.01, 250, u64::MAX, 1_700),
             (10_000, 0.01, 1_000, 1_000, 2_000),
-            // A dead connection is replaced too late.
+            // A dead connection is replaced just in time, and too late.
+            (9_006, 0.0, 917, 1_000, 1_600),
             (10_000, 0.01, 1_100, 1_000, 0),
         ] {
             let floor = Duration::from_millis(2);

@@ -250,5 +250,6 @@ mod tests {
         assert_eq!(sent.take(RESTORES_MAX + 1).count(), RESTORES_MAX);
         table.end_restore();
         assert!(table.ttl_at(number, 110).is_some());
+        assert_eq!(table.ttl_at(number, 110), None);
     }
 }

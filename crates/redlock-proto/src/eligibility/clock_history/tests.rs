@@ -210,3 +210,33 @@ fn a_second_jump_is_detected_after_the_clock_was_set_back() {
     });
     assert_eq!(jumps, [0, 4_999, 0, 2_999]);
 }
+
+#[test]
+fn the_rate_of_a_clock_that_was_set_back_is_lowest_over_the_shortest_interval() {
+    let lasting = |sent, received, clock| ClockReading {
+        sent: ms(sent),
+        received: ms(received),
+        clock,
+    };
+    // The clock goes back by 1 s, while ours advances by something from 1 to 2 s.
+    let earlier = lasting(1_000, 1_500, 5_000_000);
+    let later = lasting(2_500, 3_000, 4_000_000);
+    let expected = (-2_000_001.0, -1_499_999.5);
+    assert_eq!(later.rate_since(earlier), Some(expected));
+}
+
+#[test]
+fn only_a_gain_above_the_drift_floor_is_a_jump() {
+    let floor_only = DriftAllowance::new(Drift {
+        factor: 0.0,
+        ..Drift::USUAL
+    });
+    // The first reading may have been rounded down by 999 ns.
+    for (elapsed_ns, jump_ns) in [(1_001, 0), (1_000, 2_000_001)] {
+        let mut history = ClockHistory::default();
+        history.handle_reading(ClockReading::at(ms(0), 0), floor_only);
+        let reading = ClockReading::at(Moment::from_nanos(elapsed_ns), 2_002);
+        let jump = history.handle_reading(reading, floor_only);
+        assert_eq!(jump.as_nanos(), jump_ns);
+    }
+}

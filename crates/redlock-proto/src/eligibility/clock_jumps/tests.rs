@@ -140,3 +140,74 @@ fn only_a_jump_beyond_normal_drift_triggers_reading_all_clocks() {
     assert!(!read(&mut jumps, 0, 10, 1));
     assert!(read(&mut jumps, 1, 10, 2));
 }
+
+/// A stopped clock shows the same time before and after the stop.
+#[test]
+fn a_jump_shortens_a_lease_that_was_requested_when_the_jump_was_noticed() {
+    let mut jumps = empty_log(1);
+    read(&mut jumps, 0, 10, 3);
+    assert_eq!(jumps.max_jump_since(NodeId(0), at(10)), SECOND * 3);
+}
+
+#[test]
+fn a_jump_of_one_clock_affects_neither_leases_nor_grants_of_another_node() {
+    let mut jumps = empty_log(3);
+    let reading = ClockReading {
+        sent: at(1),
+        received: at(2),
+        clock: 0,
+    };
+    jumps.record_jump(NodeId(0), reading, SECOND * 3);
+    assert_eq!(jumps.max_jump_since(NodeId(1), at(0)), Duration::ZERO);
+    assert_eq!(jumps.grant_delay(NodeId(1), at(2)), None);
+}
+
+#[test]
+fn grants_are_delayed_for_as_long_as_the_longest_announced_lease() {
+    let mut jumps = empty_log(3);
+    read(&mut jumps, 0, 10, 3);
+    let jumps = jumps.with_recorded_offsets(SECOND * 60, Vec::new(), at(11));
+    assert_eq!(delay(&jumps.unwrap(), 0), Some((SECOND * 3, at(70))));
+}
+
+#[test]
+fn only_a_jump_beyond_normal_drift_delays_grants_after_all_clients_have_noticed_it() {
+    for (by, is_delayed) in [(1, false), (2, true)] {
+        let mut jumps = ClockJumps::new(Quorum::majority(3), SECOND, SECOND * 20);
+        read(&mut jumps, 0, 10, by);
+        assert_eq!(jumps.grant_delay(NodeId(0), at(17)).is_some(), is_delayed);
+    }
+}
+
+/// A lease that was renewed at 105 s is shortened by the first jump only once that is merged.
+#[test]
+fn jumps_are_not_merged_for_twice_the_longest_lease() {
+    for (last, gained) in [(150, 6), (151, 9)] {
+        let mut jumps = empty_log(1);
+        for second in [100, 110, last] {
+            read(&mut jumps, 0, second, 3);
+        }
+        assert_eq!(jumps.max_jump_since(NodeId(0), at(105)), SECOND * gained);
+    }
+}
+
+#[test]
+fn old_jumps_of_different_nodes_are_not_merged() {
+    let mut jumps = empty_log(5);
+    for (node, second) in [(0, 10), (1, 20), (0, 100)] {
+        read(&mut jumps, node, second, 3);
+    }
+    let since = [0, 1].map(|node| jumps.max_jump_since(NodeId(node), at(5)));
+    assert_eq!(since, [SECOND * 6, SECOND * 3]);
+}
+
+#[test]
+fn a_jump_is_kept_for_the_longest_possible_lease() {
+    let day = LONGEST_LEASE.as_secs();
+    for (later, gained) in [(day, 6), (day + 1, 3)] {
+        let mut jumps = empty_log(1);
+        read(&mut jumps, 0, 10, 3);
+        read(&mut jumps, 0, 10 + later, 3);
+        assert_eq!(jumps.max_jump_since(NodeId(0), at(5)), SECOND * gained);
+    }
+}

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::fixtures::{Client, Server};
 use crate::types::{Moment, QuarantineCause, Ttl};
-use crate::{ClockReading, EligibilitySettings, NodeRecord, Quorum, VoteRefusal};
+use crate::{ClockReading, EligibilitySettings, NodeRecord, Quorum, QuorumSize, VoteRefusal};
 
 /// The bug: after a `FLUSHALL` on all nodes, a client reported "another client uses other nodes"
 /// until the list with the nodes' former ids had expired.
@@ -131,11 +131,24 @@ fn clients_that_return_at_different_times_after_an_empty_restart_do_not_warn() {
 
 #[test]
 fn a_running_client_that_changes_a_server_is_reported_once_our_server_has_replied_again() {
-    let mut servers = [1, 2, 3].map(Server::declared_new);
-    let [mut ours, mut misled] = [0; 2].map(|second| client_of(&mut servers, at(second)));
-    let _ = misled.observe(2, &mut Server::declared_new(9), at(1));
-    let _ = misled.observe(0, &mut servers[0], at(1));
-    ours.observe_all(&mut servers, at(2));
+    for replied_at in [1, 2] {
+        let mut servers = [1, 2, 3].map(Server::declared_new);
+        let [mut ours, mut misled] = [0; 2].map(|second| client_of(&mut servers, at(second)));
+        let _ = misled.observe(2, &mut Server::declared_new(9), at(1));
+        let _ = misled.observe(0, &mut servers[0], at(1));
+        ours.observe_all(&mut servers, at(replied_at));
+        assert_eq!(reports_of_another_list(&ours), [true; 2]);
+    }
+}
+
+/// The first node learns of both third servers at once, so neither can be the other after a wipe.
+#[test]
+fn a_list_with_another_server_is_reported_unless_that_server_appeared_after_ours() {
+    let mut servers = [1, 2, 9].map(Server::declared_new);
+    let mut ours = Client::new(settings(), at(0));
+    let _ = ours.observe(2, &mut Server::declared_new(3), at(0));
+    client_of(&mut servers, at(1));
+    ours.observe_all(&mut servers[..2], at(1));
     assert_eq!(reports_of_another_list(&ours), [true; 2]);
 }
 
@@ -213,4 +226,101 @@ fn a_client_that_keeps_using_another_server_warns_once_for_each_shared_node() {
         warnings += count_warnings(&mut misled, &mut servers[..2], at(second));
     }
     assert_eq!(warnings, 2);
+}
+
+#[test]
+fn warnings_pause_after_a_new_id_while_lists_with_the_former_id_may_be_in_use() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let mut client = client_of(&mut servers, at(0));
+    restart_empty(&mut servers[2], at(1));
+    client.observe_all(&mut servers, at(1));
+    for (millis, expected) in [
+        (30_249, OtherClients::Unknown),
+        (30_250, OtherClients::Same),
+    ] {
+        client.observe_all(&mut servers, at(1) + Duration::from_millis(millis));
+        assert_eq!(client.snapshot().settled_other_clients(NodeId(0)), expected);
+    }
+}
+
+/// Returns the memberships in the record of node 0 that have a property.
+fn recorded_where(client: &Client, property: fn(&ListInUse) -> bool) -> Vec<Membership> {
+    let lists = client.snapshot().recorded_memberships(NodeId(0));
+    let found = lists.iter().filter(|list| property(list));
+    found.map(membership_of).cloned().collect()
+}
+
+#[test]
+fn the_list_that_excludes_ours_as_a_subset_is_reported() {
+    let mut servers = [1, 2, 3].map(Server::declared_new);
+    let whole = client_of(&mut servers, at(0)).snapshot().membership.clone();
+    let settings = EligibilitySettings {
+        quorum: Quorum::majority(1),
+        ..settings()
+    };
+    let mut part = Client::new(settings, at(1));
+    part.observe_all(&mut servers[..1], at(1));
+    assert_eq!(recorded_where(&part, |list| list.keeps_ours_out), [whole]);
+}
+
+#[test]
+fn the_old_list_is_reported_as_shut_out_once_the_change_is_done() {
+    let mut servers = [1, 2].map(Server::declared_new);
+    let first = Quorum::majority(1);
+    let second = [NodeId(1)].into_iter().collect();
+    let change = first.with_next(second, QuorumSize::Majority).unwrap();
+    let [mut old, mut changing] = [first, change].map(|quorum| {
+        Client::new(
+            EligibilitySettings {
+                quorum,
+                ..settings()
+            },
+            at(0),
+        )
+    });
+    old.observe_all(&mut servers[..1], at(0));
+    for second in [0, 15, 30] {
+        changing.observe_all(&mut servers, at(second));
+        assert_eq!(recorded_where(&changing, |list| list.is_shut_out), []);
+    }
+    changing.observe_all(&mut servers, at(32));
+    let shut_out = recorded_where(&changing, |list| list.is_shut_out);
+    assert_eq!(shut_out, [old.snapshot().membership.clone()]);
+}
+
+/// Our client still has the change, and cannot reach the removed node. The recorded change has begun
+/// at time 10.
+#[test]
+fn the_latest_finished_change_is_ours_if_we_lack_only_the_id_of_a_removed_node() {
+    use ChangeProgress::{Begun, Closed, Done};
+    const OURS: &str = "2 of a b ~ > 2 of a b d";
+    const COMPLETE: &str = "2 of a b c > 2 of a b d";
+    const ANOTHER: &str = "2 of a b d > 2 of a b e";
+    let usage = |progress, first_announced| MembershipUsage {
+        first_announced,
+        last_announced: 20,
+        was_left_by_client: false,
+        progress,
+    };
+    for (list, progress, other, is_ours) in [
+        (COMPLETE, Done, None, true),
+        (COMPLETE, Closed, None, false),
+        ("2 of a c x > 2 of a b d", Done, None, false),
+        // The record still has our own form.
+        (COMPLETE, Done, Some((OURS, usage(Done, 10))), false),
+        // Only a change that is closed, and has not begun earlier, supersedes ours.
+        (COMPLETE, Done, Some((ANOTHER, usage(Closed, 10))), false),
+        (COMPLETE, Done, Some((ANOTHER, usage(Closed, 9))), true),
+        (COMPLETE, Done, Some((ANOTHER, usage(Begun, 11))), true),
+    ] {
+        let used = usage(progress, 10);
+        let recorded = other.into_iter().chain([(list, used)]);
+        let record = NodeRecord {
+            memberships: recorded.map(|(list, used)| (list.into(), used)).collect(),
+            ..NodeRecord::default()
+        };
+        let view = NodeView::new(record, ClockReading::at(at(0), 20), OURS);
+        let described = describe_membership(&list.into(), used, &OURS.into(), &view);
+        assert_eq!(described.is_ours, is_ours, "{list} {progress:?} {other:?}");
+    }
 }

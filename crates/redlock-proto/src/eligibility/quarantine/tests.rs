@@ -183,10 +183,10 @@ fn a_node_seen_only_by_monitors_since_its_state_loss_waits_for_our_max_ttl() {
 #[test]
 fn observations_from_before_the_state_loss_do_not_end_a_quarantine() {
     // It counts from our observation at 100 s, unless the other node is unreachable.
-    for (is_up, end) in [(true, 124), (false, 114)] {
+    for (observed, is_up, end) in [(89, true, 124), (89, false, 114), (90, true, 114)] {
         let stale = until(|known| {
             known[0] = node("a", 90);
-            known[1].reading = ClockReading::at(at(89), clock(89));
+            known[1].reading = ClockReading::at(at(observed), clock(observed));
             known[1].is_up = is_up;
         });
         assert_eq!(stale, Some(end));
@@ -219,6 +219,22 @@ fn a_node_whose_record_was_evicted_is_quarantined_with_eviction_as_the_cause() {
         known[0].replaced_at = Some(at(91));
     });
     assert_eq!(evicted, Some((115, QuarantineCause::Evicted)));
+}
+
+/// The limit is twice the announcement lag of 6.25 s.
+#[test]
+fn a_state_loss_is_the_reported_cause_unless_another_quarantine_ends_much_later() {
+    for (evicted, cause) in [
+        (92, QuarantineCause::Restarted),
+        (93, QuarantineCause::Evicted),
+    ] {
+        let found = judged(|known| {
+            known[0] = node("a", 80);
+            known[0].record_mut().state_loss = StateLoss::Restarted;
+            known[0].record_mut().last_eviction = Some(clock(evicted));
+        });
+        assert_eq!(found, Some((evicted + 24, cause)));
+    }
 }
 
 #[test]
@@ -275,6 +291,11 @@ fn a_later_list_does_not_quarantine_established_nodes() {
         (vec![(WITH, used(0, 100)), (WITHOUT, used(50, 100))], None),
         (
             vec![(WITHOUT, used(0, 100)), (WITH, used(50, 100))],
+            Some(130),
+        ),
+        // Neither list was first.
+        (
+            vec![(WITH, used(0, 100)), (WITHOUT, used(0, 100))],
             Some(130),
         ),
         // A node whose list was unused and is used again counts as a newcomer, however old the list
@@ -368,15 +389,15 @@ fn a_node_is_refused_as_conflicting_if_a_list_without_it_stays_in_use() {
         ..used(0, 100)
     };
     for (joined, usage, is_conflict) in [
-        (69, used(0, 100), true),
-        (70, used(0, 100), false),
-        (0, used(0, 94), true),
-        (0, used(0, 93), false),
-        (0, left, false),
+        (clock(100) - 30_250_001, used(0, 100), true),
+        (clock(100) - 30_250_000, used(0, 100), false),
+        (clock(0), used(0, 94), true),
+        (clock(0), used(0, 93), false),
+        (clock(0), left, false),
     ] {
         let mut known = ["d", "b", "c"].map(|id| node(id, 0));
         let peer = KnownPeer {
-            first_announced: clock(joined),
+            first_announced: joined,
             version: NodeRecord::default().version(),
         };
         let record = known[1].record_mut();
@@ -419,6 +440,33 @@ fn a_clock_jump_is_ruled_out_only_by_a_peer_whose_offset_stayed_within_the_drift
         let exact = DriftAllowance::new(Drift::NONE);
         let horizon = Duration::from_secs(30);
         let jump = jump_against_peers(0, &known.map(Some), Quorum::majority(3), exact, horizon);
+        assert_eq!(jump.is_some(), has_jumped);
+    }
+}
+
+#[test]
+fn a_gain_on_all_peers_is_a_clock_jump_only_beyond_the_allowed_drift() {
+    let two_milliseconds = DriftAllowance::new(Drift {
+        factor: 0.0,
+        ..Drift::USUAL
+    });
+    // The readings are exact to a microsecond.
+    for (former_lead, has_jumped) in [(-2_001, false), (-2_002, true)] {
+        let mut known = ["a", "b", "c"].map(|id| node(id, 0));
+        let offset = ClockOffset {
+            at: clock(90),
+            least: former_lead,
+            most: former_lead,
+        };
+        known[0].record_mut().clock_offsets = ["b", "c"].map(|id| (id.to_owned(), offset)).into();
+        let horizon = Duration::from_secs(30);
+        let jump = jump_against_peers(
+            0,
+            &known.map(Some),
+            Quorum::majority(3),
+            two_milliseconds,
+            horizon,
+        );
         assert_eq!(jump.is_some(), has_jumped);
     }
 }

@@ -94,8 +94,15 @@ fn votes_stop_before_the_state_loss_is_written() {
     let id = main_connection(0);
     let _ = client.feed(id, Event::Timer, at(2));
     let action = client.feed(id, server.observed(at(2)), at(2));
-    assert_matches!(action, Action::WriteRecord(_));
+    let Action::WriteRecord(record) = action else {
+        panic!("the state loss is not recorded");
+    };
     assert!(!client.grant_counts(0, at(2)));
+    let restarted = ProcessId::inferred_from(&record);
+    let refusal = client
+        .snapshot()
+        .grant_refusal_of_process(NodeId(0), &restarted, at(2), at(2));
+    assert_eq!(refusal, Some(VoteRefusal::NotObserved));
 }
 
 #[test]

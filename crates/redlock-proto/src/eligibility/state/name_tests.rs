@@ -133,6 +133,20 @@ fn a_quorum_of_either_list_is_enough_during_a_membership_change() {
     }
 }
 
+/// Only an open connection has a name check, so the client would wait for ever.
+#[test]
+fn a_node_that_is_still_connecting_does_not_keep_a_client_from_leaving() {
+    let mut run = Run::new(
+        Changed,
+        &[New, New, Offline],
+        Timing::PLAIN,
+        Quorum::majority(3),
+    );
+    run.client
+        .feed(main_connection(2), Event::Connecting, at(0));
+    assert_eq!(run.finish(), Leaves);
+}
+
 /// The watchdog's connection is idle here, and a third one is still in its handshake.
 #[test]
 fn leaving_ends_every_connection_and_the_next_ones_begin_afresh() {

@@ -137,6 +137,10 @@ proptest! {
         prop_assert_eq!(smallest, Some(quorum.smallest_quorum_size()));
         let fatal = subsets(quorum).filter(|nodes| !quorum.is_met_without(*nodes)).map(NodeSet::len).min();
         prop_assert_eq!(fatal, Some(quorum.tolerated_failures() + 1));
+        for list in quorum.lists() {
+            let fatal = subsets(quorum).filter(|nodes| !list.is_met_without(*nodes)).map(NodeSet::len).min();
+            prop_assert_eq!(fatal, Some(list.tolerated_failures() + 1));
+        }
     }
 
     #[test]
