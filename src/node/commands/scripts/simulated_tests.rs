@@ -319,3 +319,70 @@ fn clients_are_notified_in_queue_order() {
         assert_eq!(heard, notified(next));
     }
 }
+
+#[test]
+fn the_portable_acquire_grants_only_a_free_lock() {
+    let mut scene = Scene::on(Version::Kvrocks, "none");
+    for (token, granted) in [(X, ":1\r\n"), (Y, ":0\r\n")] {
+        let [answer, _] = scene.eval(&ACQUIRE, "lock", &format!("{token} NX PX 9000"));
+        assert_eq!(answer, granted, "{token}");
+    }
+}
+
+#[test]
+fn a_denied_writer_learns_the_last_reader_but_no_member_of_another_sorted_set() {
+    for (member, owner) in [(X, X), ("anna", "")] {
+        let mut scene = Scene::new("none");
+        scene.run(&format!("ZADD lock 1 {Y} 2 {member}"));
+        let [answer, _] = scene.eval(&ACQUIRE_MANY, "lock", "9000 1 writer");
+        let length = owner.len();
+        assert_eq!(
+            answer,
+            format!("*1\r\n*2\r\n:1\r\n${length}\r\n{owner}\r\n")
+        );
+    }
+}
+
+/// Removing the last member deletes a key, and with it the TTL.
+#[test]
+fn a_lock_expires_with_its_last_reader_after_expired_readers_are_removed() {
+    for (readers, ttl) in [
+        (format!("1 {X}"), ":1000\r\n"),
+        (format!("1 expired 1800000060000 {X}"), ":60000\r\n"),
+    ] {
+        let mut scene = Scene::new("none");
+        scene.run(&format!("ZADD lock {readers}"));
+        scene.run("PEXPIRE lock 60000");
+        scene.eval(&ACQUIRE_SHARED, "lock", &format!("1000 '' {Y} intent"));
+        assert_eq!(scene.send(&["PTTL", "lock"])[0], ttl, "{readers}");
+    }
+}
+
+#[test]
+fn an_extension_is_denied_by_another_owner_but_not_by_another_number_of_slots() {
+    let mut scene = Scene::new("none");
+    scene.run(&format!("SET slot {Y} PX 1000"));
+    scene.run("SET permits 3 PX 1000");
+    let [answer, _] = scene.eval(&EXTEND, "slot permits", &format!("{X} 9000 2 +9000"));
+    assert_eq!(answer, "$2\r\n01\r\n");
+}
+
+#[test]
+fn a_permit_that_stays_taken_prolongs_only_its_own_number_of_slots() {
+    for (slots, ttl) in [(2, ":9000\r\n"), (3, ":1000\r\n")] {
+        let mut scene = Scene::new("none");
+        scene.run(&format!("SET slot {X} PX 1000"));
+        scene.run(&format!("SET permits {slots} PX 1000"));
+        scene.eval(&LEAVE_TAKEN, "slot permits", &format!("9000 {X} {X} 2"));
+        assert_eq!(scene.send(&["PTTL", "permits"])[0], ttl, "{slots} slots");
+    }
+}
+
+#[test]
+fn a_release_of_readers_says_which_of_them_were_not_there() {
+    let mut scene = Scene::new("none");
+    scene.eval(&ACQUIRE_SHARED, "lock", &format!("9000 '' {X} intent"));
+    let readers = format!("250 {X} '' {Y} ''");
+    let [answer, _] = scene.eval(&RELEASE_SHARED, "lock lock", &readers);
+    assert_eq!(answer, "$2\r\n10\r\n");
+}
