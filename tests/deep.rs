@@ -109,7 +109,11 @@ fn a_change_makes_stale_the_parts_that_depend_on_it() {
         ("crates/redlock-proto/src/wait/state.rs", library),
         (
             "crates/redlock-proto/src/eligibility/state.rs",
-            &format!("{library} model matrix-rest"),
+            &format!("{library} model mutants matrix-rest"),
+        ),
+        (
+            "crates/redlock-proto/src/votes/quorum/tests.rs",
+            "package deny properties mutants",
         ),
     ] {
         checkout.write(changed, "new");
