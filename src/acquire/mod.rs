@@ -154,9 +154,18 @@ fn give_up_error<'a>(
     let resource = waiter.awaited_resource();
     let known = refusal_error(coordinator, claim, resource, waiter.give_up_reason());
     let knows_cause = waiter.knows_cause();
+    let failure_ahead = waiter.failure_ahead();
     move |terms| {
         if knows_cause {
             return known;
+        }
+        if let Some(LockError::NoQuorum { needed, votes, .. }) = failure_ahead {
+            let resource = claim.name().to_owned();
+            return LockError::NoQuorum {
+                resource,
+                needed,
+                votes,
+            };
         }
         coordinator
             .queues

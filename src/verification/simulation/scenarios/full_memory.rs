@@ -1,10 +1,11 @@
 //! Scenarios with a server whose memory is full, so that it refuses new keys and `SCRIPT LOAD`.
 
+use futures::future::join_all;
 use redlock_sim::{Data, Persistence, Server, Version};
 use tokio::time::sleep;
 
 use crate::verification::simulation::rig::fleet::Fleet;
-use crate::verification::simulation::rig::open_load::SECOND;
+use crate::verification::simulation::rig::open_load::{SECOND, Service};
 use crate::{NodeFailure, NodeOptions, Redlock};
 
 fn one_durable_valkey() -> Fleet {
@@ -91,4 +92,24 @@ async fn a_release_notifies_a_waiter_beside_a_full_node_and_a_distant_one() {
         assert!(waited < SECOND * 3 / 10, "{name}: {waited:?}");
         next.unwrap().finish().await.unwrap();
     }
+}
+
+/// The calls share the queue of their first name, so only the first of them makes attempts.
+#[tokio::test(start_paused = true)]
+async fn waiters_behind_a_call_for_other_names_report_its_outage() {
+    let service = Service::start(1).await;
+    for server in service.fleet.network.servers() {
+        server.with(|server| server.set_full(true));
+    }
+    let redlock = &service.clients[0].redlock;
+    let calls = ["b", "c", "d"].map(async |name| {
+        let call = redlock.lock_all(["a", name]).max_wait(SECOND / 2);
+        let error = call.await.unwrap_err().to_string();
+        assert!(
+            error.contains(&format!("no quorum for \"a, {name}\"")),
+            "{error}"
+        );
+        assert!(error.contains("out of memory"), "{error}");
+    });
+    join_all(calls).await;
 }
