@@ -29,6 +29,10 @@ impl Queues {
         if let Some(refusal) = nodes.tracker.read(|it| it.default_grant_refusal(node, now)) {
             return Some(NodeFailure::from_refusal(refusal));
         }
+        let after = terms.longest_round_trip();
+        if nodes.node(node).mean_round_trip() > after {
+            return Some(NodeFailure::NoAnswer { after });
+        }
         let after = terms.shortest_stall(self.late_threshold());
         let delay = nodes.node(node).delay_since(terms.began, now);
         (delay > after).then_some(NodeFailure::NoAnswer { after })

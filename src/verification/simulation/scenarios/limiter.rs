@@ -167,6 +167,25 @@ async fn no_caller_that_is_held_back_or_behind_one_reports_a_free_lock_as_held()
     assert!(redlock.stats().held_back > 0);
 }
 
+/// The first calls let the client get used to the round trip, so that no reply is late any more.
+#[tokio::test(start_paused = true)]
+async fn no_waiter_reports_a_free_lock_as_held_if_no_reply_can_arrive_in_time() {
+    for (round_trip, max_wait) in [(FAR, FAR * 2 / 3), (FAR * 2, FAR * 4 / 3)] {
+        let service = Service::start(1).await;
+        service.add_distance(round_trip);
+        let mut call = Call::new(LockKind::Mutex).with_max_wait(max_wait);
+        call.name = Some("free");
+        for _ in 0..20 {
+            service.burst(call, 1).await;
+            sleep(round_trip).await;
+        }
+        for result in service.burst(call, 5).await {
+            let error = result.error.unwrap();
+            assert!(!error.is_contended(), "{error}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn waiters_keep_their_order_while_the_first_is_held_back() {
     let service = Service::start_on_slow_nodes(1).await;
