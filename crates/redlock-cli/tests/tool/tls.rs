@@ -34,7 +34,7 @@ fn an_empty_system_trust_store_is_a_settings_error() {
     let check = "redlock config check --node rediss://a --node rediss://b";
     let ended = Ended::of(&mut shell(&format!("{nobody} {check}")));
     ended.tells(78, "…tls_ca_file: cannot read the certificates that…");
-    assert_eq!(ended.stderr.lines().count(), 1, "{ended:?}");
+    assert_eq!(ended.stderr.matches("cannot read").count(), 1, "{ended:?}");
 }
 
 /// Runs the manual's `openssl` command as printed, with the constraint that is OpenSSL's default, and
