@@ -7,11 +7,12 @@ use super::day::Fault::{
     Overload, Retransmission,
 };
 use super::day::{Callers, Day, Fault};
+use super::work::HELD;
 use super::work::TokenUse::{ExtendAndRelease, Keep, ReleaseTooLate, Shorten, ShortenTooLate};
 use super::work::Wait::{Default, Millis, Short, Try};
 use super::work::Work::{
     self, AnyMutex, AnyPair, AnySemaphore, Extend, Job, Leave, Lock, OneMutex, OneReader,
-    OneSemaphore, Token, WithHeld,
+    OneSemaphore, Only, Token, With,
 };
 use crate::verification::simulation::rig::locks::LockKind::{
     Leader, Multi, Mutex, Permit, Reader, Writer,
@@ -127,12 +128,17 @@ fn crowded_days() -> Vec<Day> {
         ]),
         day(healthy, 1, 2, [bursts(2, callers("bystanders alone", OneMutex(Millis(2000)), 40, 10, 0..3))]),
         day(healthy, 1, 2, [
-            callers("waiters for a pair with a held key", WithHeld(Millis(2000)), 10, 10, 0..3),
+            callers("waiters for a pair with a held key", With(HELD, Millis(2000)), 10, 10, 0..3),
             bursts(2, callers("+ bystanders on the other key", OneMutex(Millis(2000)), 40, 10, 0..3)),
         ]),
         day(healthy, 1, 2, [
             callers("waiters for a pair of busy keys", AnyPair(2, Millis(2000)), 10, 10, 0..4),
             callers("+ users of one of the keys", AnyMutex(2, Millis(2000)), 80, 10, 0..4),
+        ]),
+        day(healthy, 1, 4, [
+            callers("waiters for a quiet and a full key", With("a", Millis(200)), 15, 10, 0..2),
+            callers("+ users of the quiet key", Only("a", Millis(200)), 20, 10, 2..4),
+            callers("+ users of the full key", OneMutex(Millis(200)), 80, 10, 2..6),
         ]),
         day(healthy, 1, 2, [callers("full overlapping pairs", AnyPair(4, Millis(200)), 150, 10, 0..4)]),
         day(OnePauses(550), 8, 1, [

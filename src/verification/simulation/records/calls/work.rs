@@ -27,8 +27,10 @@ pub(super) enum Work {
     OneMutex(Wait),
     /// Takes a read lock on that mutex.
     OneReader(Wait),
-    /// Takes that mutex together with [`HELD`].
-    WithHeld(Wait),
+    /// Takes that mutex together with this one.
+    With(&'static str, Wait),
+    /// Takes only this mutex.
+    Only(&'static str, Wait),
     /// Takes a permit of the semaphore that all calls share, which has this many.
     OneSemaphore(usize, Wait),
     /// Takes one of this many mutexes.
@@ -84,7 +86,9 @@ impl Work {
         random: &mut StdRng,
     ) -> Vec<Vec<String>> {
         let (kind, names, width) = match self {
-            Self::OneMutex(_) | Self::OneReader(_) | Self::WithHeld(_) => (LockKind::Mutex, 1, 1),
+            Self::OneMutex(_) | Self::OneReader(_) | Self::With(..) | Self::Only(..) => {
+                (LockKind::Mutex, 1, 1)
+            }
             Self::OneSemaphore(..) => (LockKind::Permit, 1, 1),
             Self::AnyMutex(names, _) => (LockKind::Mutex, names, 1),
             Self::AnyPair(names, _) => (LockKind::Mutex, names, 2),
@@ -139,7 +143,8 @@ impl Work {
         let (lock, wait) = match self {
             Self::OneMutex(wait) | Self::AnyMutex(_, wait) => (redlock.lock(name), wait),
             Self::OneReader(wait) => (redlock.lock_shared(name), wait),
-            Self::WithHeld(wait) => (redlock.lock_all([HELD, name]), wait),
+            Self::With(other, wait) => (redlock.lock_all([other, name]), wait),
+            Self::Only(other, wait) => (redlock.lock(other), wait),
             Self::OneSemaphore(permits, wait) => (redlock.permit(name, permits), wait),
             Self::AnySemaphore(_, wait) => (redlock.permit(name, 2), wait),
             Self::AnyPair(_, wait) => (redlock.lock_all(names), wait),
